@@ -255,10 +255,16 @@ fn compare_token_locations(old: FleetService, new: FleetService, change: &mut Ch
     }
 }
 
-/// The first sender whose class header only the new listener trusts. A listener without `trustedHops` trusts everyone.
+/// The first sender whose class header only the new listener trusts.
 fn newly_trusted(old: &Service, new: &Service) -> Option<String> {
+    if old.listener.settings.lets_anyone_set_class() {
+        return None;
+    }
+    if new.listener.settings.lets_anyone_set_class() {
+        return Some("any client".to_owned());
+    }
     let old_hops = old.listener.settings.trusted_hops.as_ref()?;
-    let Some(new_hops) = &new.listener.settings.trusted_hops else { return Some("any client".to_owned()) };
+    let new_hops = new.listener.settings.trusted_hops.as_ref()?;
     let is_added = |range: &&IpNet| !old_hops.ranges.iter().any(|known| known.contains(*range));
     new_hops.ranges.iter().find(is_added).map(ToString::to_string)
 }

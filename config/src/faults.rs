@@ -72,6 +72,7 @@ pub fn faults(fleet: &Fleet, mask: &PolicyMask) -> Vec<Fault> {
     let mut all: Vec<Fault> = redirects::leaks(fleet).iter().filter_map(|leak| leak.fault(fleet)).collect();
     all.extend(fleet.services.iter().filter_map(key_set_fault));
     all.extend(policy_faults(fleet, mask));
+    all.extend(crate::open_listeners(fleet));
     all
 }
 

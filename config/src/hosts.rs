@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::redirect::covers;
-use tidegate_domain::{Class, ClassIx, ClassMatch, DnsName, Fleet, Service, ServiceIx};
+use tidegate_domain::{Class, ClassIx, ClassMatch, DnsName, Fleet, ListenerSettings, Service, ServiceIx};
 
 /// The domains of all services, by the address and port of their listener.
 pub(crate) struct DomainIndex<'a> {
@@ -101,14 +101,16 @@ fn own_classes(fleet: &Fleet, index: ServiceIx, host: &str) -> Vec<ClassIx> {
 fn is_selectable_at_any_host(service: &Service, class: &Class) -> bool {
     match class.matched_by {
         ClassMatch::Host(_) => false,
-        // A listener that trusts no hop accepts the header from nobody.
-        ClassMatch::Header { .. } => {
-            service.listener.settings.trusted_hops.as_ref().is_none_or(|hops| !hops.ranges.is_empty())
-        }
+        ClassMatch::Header { .. } => accepts_class_header(&service.listener.settings),
         ClassMatch::PathPrefix(_) | ClassMatch::ClientCertificate(_) | ClassMatch::Claim { .. } | ClassMatch::All => {
             true
         }
     }
+}
+
+/// Whether a listener accepts a class header from anybody at all.
+pub(crate) fn accepts_class_header(settings: &ListenerSettings) -> bool {
+    settings.lets_anyone_set_class() || settings.trusted_hops.as_ref().is_some_and(|hops| !hops.ranges.is_empty())
 }
 
 /// The classes of other services to which routes pass requests of `class`.

@@ -35,6 +35,7 @@ mod document;
 mod examples;
 mod facts;
 mod faults;
+mod hops;
 mod hosts;
 mod lower;
 mod narrowing;
@@ -60,6 +61,7 @@ pub use diagnostic::{Diagnostic, Diagnostics, Severity, TlsFile};
 pub use examples::{EXAMPLE_PRICES, EXAMPLES, example_payroll};
 pub use facts::money as exact_dollars;
 pub use faults::{Fault, faults, policy_faults, policy_warnings};
+pub use hops::open_listeners;
 pub use lower::{TARIFF_EDITION, TariffRow, check_country, shipped_tariffs};
 pub use narrowing::{Narrowing, restore_limits};
 pub use read::{ConfigFiles, load_dir};
@@ -68,6 +70,7 @@ pub use signals::is_signals_file;
 
 use diagnostic::Sink;
 use raw::Raw;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use tidegate_domain::{Fleet, RestoreLimits};
 
@@ -109,11 +112,34 @@ pub struct Loaded {
     pub tariffs: Vec<TariffRow>,
     /// Every file as read, sorted by path, for hashing and audit.
     pub sources: Vec<(String, Vec<u8>)>,
+    /// The services whose `trustedHops` the fleet has, but the `sources` do not state yet.
+    defaulted: hops::DefaultedServices,
 }
 
-/// Validates documents given as (path, text). `.rego` files are policy; all others are YAML or JSON. Reports all
-/// structural errors, and all semantic errors of the documents that have none.
-pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Diagnostics> {
+/// Decides what an omitted `trustedHops` means; see `hops`.
+#[derive(Clone, Copy)]
+enum Origin<'a> {
+    Stored,
+    /// The listeners in `inherited` keep the meaning that they have in stored documents.
+    New {
+        inherited: &'a BTreeSet<String>,
+    },
+}
+
+/// Validates the documents of a stored revision, given as (path, text). `.rego` files are policy; all others are YAML
+/// or JSON. Reports all structural errors, and all semantic errors of the documents that have none.
+pub fn load_documents(documents: Vec<(String, String)>) -> Result<Loaded, Diagnostics> {
+    load_as(documents, Origin::Stored)
+}
+
+/// Like [`load_documents`], for an operator's files, in which an omitted `trustedHops` means none.
+///
+/// Call [`Loaded::succeeding`] if they are to replace a fleet, and [`Loaded::with_stated_hops`] before storing them.
+pub fn load_new_documents(documents: Vec<(String, String)>) -> Result<Loaded, Diagnostics> {
+    load_as(documents, Origin::New { inherited: &BTreeSet::new() })
+}
+
+fn load_as(mut documents: Vec<(String, String)>, origin: Origin<'_>) -> Result<Loaded, Diagnostics> {
     let bundle: Vec<_> = documents.extract_if(.., |(path, _)| bundle::is_bundle_file(path)).collect();
     let limits: Vec<_> = documents.extract_if(.., |(path, _)| path == RestoreLimits::FILE).collect();
     documents.sort();
@@ -130,6 +156,10 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Di
             parse::file(path, text, &mut raw, &mut sink);
         }
     }
+    let defaulted = match origin {
+        Origin::Stored => hops::DefaultedServices::new(),
+        Origin::New { inherited } => hops::apply_default(&mut raw, inherited, &mut sink),
+    };
     let mut exposures = Sink::default();
     let lower::Lowered { mut fleet, policy, tariffs } = lower::lower(raw, &mut sink, &mut exposures);
     let tls_files = std::mem::take(&mut sink.tls_files);
@@ -150,6 +180,7 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Di
         policy_tests: policy.tests,
         tariffs,
         sources,
+        defaulted,
     };
     if !limits.is_empty() {
         loaded.add_to_policy(limits);

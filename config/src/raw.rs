@@ -281,6 +281,13 @@ impl ServiceSpec {
     }
 }
 
+impl ClassSpec {
+    /// The header that selects the class, if one does.
+    pub(crate) fn header(&self) -> Option<&HeaderSpec> {
+        self.matched_by.as_ref()?.value.header.as_ref()
+    }
+}
+
 /// Health check for endpoints. Set exactly one of `tcp`, `http` and `grpc`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -344,6 +351,11 @@ pub(crate) struct HttpSpec {
     pub(crate) host: Option<At<String>>,
     /// Port to probe. Defaults to the endpoint's.
     pub(crate) port: Option<At<u16>>,
+    /// Further headers to send, at most 16. Everyone who can read the configuration sees their values.
+    #[serde(default)]
+    pub(crate) http_headers: Vec<HeaderSpec>,
+    /// The statuses with which the check passes, such as `[200, 302]`. Defaults to 200 to 299.
+    pub(crate) expected_statuses: Option<At<Vec<At<u16>>>>,
 }
 
 /// A gRPC health probe.
@@ -359,11 +371,6 @@ pub(crate) struct GrpcSpec {
     pub(crate) host: Option<At<String>>,
     /// Port to probe. Defaults to the endpoint's.
     pub(crate) port: Option<At<u16>>,
-    /// Further headers to send, at most 16. Everyone who can read the configuration sees their values.
-    #[serde(default)]
-    pub(crate) http_headers: Vec<HeaderSpec>,
-    /// The statuses with which the check passes, such as `[200, 302]`. Defaults to 200 to 299.
-    pub(crate) expected_statuses: Option<At<Vec<At<u16>>>>,
 }
 
 /// A residency class.
@@ -377,8 +384,7 @@ pub(crate) struct ClassSpec {
     /// Selects the requests of this class. A service's only class needs none.
     #[serde(rename = "match")]
     pub(crate) matched_by: Option<At<MatchSpec>>,
-    /// Whether a client can choose the class itself. Required for a header match, unless the listener has
-    /// `trustedHops`.
+    /// Whether a client can choose the class itself. A header match needs `true`, or else the listener's `trustedHops`.
     pub(crate) client_can_set: Option<At<bool>>,
     /// Priority under overload. 0 is the highest; the largest number is shed first. Defaults to 0.
     pub(crate) priority: Option<At<u8>>,

@@ -1,8 +1,9 @@
 //! Reads a configuration directory, with limits on file count, depth and size. Every file is read or reported.
 
 use crate::diagnostic::{Diagnostics, Sink};
-use crate::{FILE_MAX_BYTES, Loaded, load_documents, signals};
+use crate::{FILE_MAX_BYTES, Loaded, Origin, load_as, signals};
 use aws_lc_rs::digest::{Context, SHA256};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use tidegate_process::text;
@@ -69,9 +70,19 @@ impl ConfigFiles {
 
     /// Parses and validates the documents.
     pub fn load(self) -> Result<Loaded, Diagnostics> {
+        self.load_as(Origin::New { inherited: &BTreeSet::new() })
+    }
+
+    /// Like [`Self::load`], but reads them as [stored documents](crate::load_documents), whose revision is the same in
+    /// every release.
+    pub fn load_as_stored(self) -> Result<Loaded, Diagnostics> {
+        self.load_as(Origin::Stored)
+    }
+
+    fn load_as(self, origin: Origin<'_>) -> Result<Loaded, Diagnostics> {
         let Self { documents, signals_files, sink } = self;
         // An unreadable file must not hide errors in the others.
-        let loaded = (!documents.is_empty()).then(|| load_documents(documents));
+        let loaded = (!documents.is_empty()).then(|| load_as(documents, origin));
         match (sink.finish(), loaded) {
             (Ok(skipped), Some(Ok(loaded))) => {
                 Ok(Loaded { warnings: [skipped.clone(), loaded.warnings].concat(), skipped, signals_files, ..loaded })

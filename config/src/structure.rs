@@ -149,7 +149,12 @@ impl Checker<'_> {
                 require(class, &path, "match", "add it; only a service's single class needs none");
             }
             if class.get("match").is_some_and(|selector| selector.get("header").is_some()) && !has_trusted_hops {
-                require(class, &path, "clientCanSet", "add it; a class selected by a header needs it");
+                require(
+                    class,
+                    &path,
+                    "clientCanSet",
+                    "add it, or list the gateways that set the header in `listener.trustedHops`",
+                );
             }
         }
     }

@@ -12,12 +12,14 @@ mod dns;
 mod economics;
 mod files;
 mod fleet;
+mod hops;
 mod kubernetes;
 mod large;
 mod modes;
 mod narrowing;
 mod proxies;
 mod public_edge;
+mod raw_paths;
 mod residency;
 mod revisions;
 mod upstream;
@@ -30,6 +32,8 @@ use std::collections::BTreeSet;
 use tidegate_domain::{Bps, CheckKind, Millis, Region, RegionName, Revision};
 
 const SERVICE: &str = "service.yaml";
+/// The part of the examples' listeners that names their gateway.
+const GATEWAY: &str = ", trustedHops: [10.0.9.0/24]";
 
 /// The text of one of `files`.
 fn text_of<'a>(files: &'a mut [(String, String)], name: &str) -> &'a mut String {
@@ -196,7 +200,6 @@ fn broken_yaml_gives_one_error() {
 #[test]
 fn each_semantic_error_is_detected() {
     for (from, to, expected) in [
-        ("clientCanSet: false\n      priority: 2", "priority: 2", "clientCanSet: required"),
         ("domains: [payroll.example]", "domains: [Payroll.example]", "is not a valid domain"),
         ("prefix: /stream", "prefix: /", "unreachable: the earlier prefix `/` matches all such requests"),
         ("perTryTimeout: 250ms", "perTryTimeout: 6s", "exceeds the request timeout"),

@@ -53,7 +53,7 @@ fn service(i: u32, listener: SocketAddr, backend: SocketAddr, interval: &str) ->
   routes: [{{ prefix: /, timeout: 2s, perTryTimeout: 250ms, retries: 2 }}]
   healthCheck: {{ http: {{ path: /healthz }}, interval: {interval}, timeout: 1s, unhealthyAfter: 2, healthyAfter: 1 }}
   classes:
-    - {{ name: nl, permitted: [NL], match: {{ header: {{ name: x-class, value: nl }} }}, clientCanSet: false }}
+    - {{ name: nl, permitted: [NL], match: {{ header: {{ name: x-class, value: nl }} }}, clientCanSet: true }}
   endpoints: [{{ region: two/b, host: {}, port: {} }}]\n",
         listener.ip(),
         listener.port(),

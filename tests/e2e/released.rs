@@ -9,6 +9,7 @@ mod cost;
 mod databases;
 mod deltas;
 mod dns;
+mod hops;
 mod proxy_and_prober;
 mod reports;
 mod runs;

@@ -118,7 +118,7 @@ fn write_fleet(dir: &Path, draft: &Draft, port: u16, mode: Mode) -> Result<(), F
     if draft.has_prices {
         files.push((ECONOMICS_FILE.to_owned(), prices::economics(draft)));
     }
-    let loaded = tidegate_config::load_documents(files.clone());
+    let loaded = tidegate_config::load_new_documents(files.clone());
     loaded.map_err(|errors| Failure::usage(format!("the fleet would be invalid:\n{errors}"), "nothing was written"))?;
     if draft.has_prices {
         files.push((SIGNALS_FILE.to_owned(), prices::signals(draft)));
@@ -142,6 +142,7 @@ pub(crate) fn write_demo_fleet(dir: &Path, sample_regions: &[(&str, &str)], port
         regions,
         check: HealthCheck::Http { path: SAMPLE_HEALTH_PATH.to_owned(), tls: false },
         routing: Routing::default(),
+        trusted_hops: Vec::new(),
         backends: Backends::Local,
         has_prices: true,
     };
@@ -164,6 +165,7 @@ fn from_answers(args: &Init, prompt: &mut Prompt) -> Result<Draft, Failure> {
         regions,
         check: HealthCheck::Http { path, tls: false },
         routing: Routing::default(),
+        trusted_hops: args.trusted_hop.clone(),
         backends,
         has_prices: args.prices,
         public_only: None,

@@ -53,10 +53,18 @@ pub(crate) async fn live(client: &Client) -> Result<ActiveConfig, Failure> {
     Ok(ActiveConfig { loaded: read(&found)?, revision: found.revision })
 }
 
+/// The files as the server will read them.
+fn succeeding(files: Loaded, active: &Loaded) -> Result<Loaded, Failure> {
+    files.succeeding(&active.fleet).map_err(|errors| {
+        Failure::new(format!("the files cannot replace the active revision:\n{errors}"), "nothing was sent")
+    })
+}
+
 /// Compares `dir` with the active configuration.
 pub(crate) async fn diff(client: &Client, out: Output, dir: &Path) -> Result<u8, Failure> {
     let new = load(dir)?;
     let old = live(client).await?.loaded;
+    let new = succeeding(new, &old)?;
     diff::report(out, &between(&old, &new.or_bundle_of(&old.policy))?)
 }
 
@@ -125,6 +133,7 @@ async fn send(
 ) -> Result<u8, Failure> {
     let ActiveConfig { revision: from, loaded: old } = live(client).await?;
     let drop_bundle = options.drop_bundle || purpose == Purpose::Rollback;
+    let new = succeeding(new, &old)?;
     let new = if drop_bundle { new } else { new.or_bundle_of(&old.policy) };
     let mut diff = between(&old, &new)?;
     if options.yes_remove {

@@ -4,13 +4,12 @@ use crate::backup::residency::HOW_TO_CONFIRM;
 use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::render::counted;
 use tidegate_api::{ApiError, Code};
-use tidegate_config::{BUNDLE_PREFIX, Fault, Narrowing, faults, policy_warnings};
+use tidegate_config::{BUNDLE_PREFIX, Fault, Narrowing, compare, faults, policy_warnings};
 use tidegate_controller::policy::lifted_denials;
 use tidegate_controller::{Candidate, Model};
 use tidegate_domain::RestoreLimits;
 
-/// One problem for each fault of the active configuration.
-pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
+fn active_faults(model: &Model) -> Vec<Fault> {
     let mut found = faults(&model.whole_fleet, &model.mask);
     // The policy or a deny can narrow a class until a redirect that was harmless leads to a wider one.
     for fault in faults(&model.fleet, &model.mask) {
@@ -18,8 +17,13 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
             found.push(fault);
         }
     }
+    found
+}
+
+/// One problem for each fault of the active configuration.
+pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
     let mut messages: Vec<String> =
-        found.iter().map(|fault| format!("the active configuration has a fault: {fault}")).collect();
+        active_faults(model).iter().map(|fault| format!("the active configuration has a fault: {fault}")).collect();
     let mut limits = RestoreLimits::among(model.bundle.files()).describe();
     if limits.is_empty() && RestoreLimits::is_unconfirmed(model.bundle.files()) {
         limits.push("a narrowing of residency may be missing".to_owned());
@@ -42,11 +46,13 @@ pub(crate) fn admit(model: &Model, new: &Candidate, is_restored: bool) -> Result
     }
     // A denial that a change from the new policy to the old would lift is one that the new policy adds.
     let denies_more = !lifted_denials((&new.fleet, &mask), (&model.whole_fleet, &model.mask)).is_empty();
-    let narrows = Narrowing::between(&model.whole_fleet, &new.fleet, denies_more).is_some();
+    // Some narrowings, such as a host that passes to a stricter service, show only in the comparison.
+    let narrows = Narrowing::between(&model.whole_fleet, &new.fleet, denies_more).is_some()
+        || !compare(&model.whole_fleet, &new.fleet).narrowings.is_empty();
     // An OPA bundle replaces only the policy, and its publisher cannot repair the rest.
     let has_bundle = new.bundle.files().iter().any(|(path, _)| path.starts_with(BUNDLE_PREFIX));
     let is_only_bundle = has_bundle && mask.bundle != model.mask.bundle && new.fleet.revision == model.fleet.revision;
-    let tolerated = if narrows || is_only_bundle { faults(&model.whole_fleet, &model.mask) } else { Vec::new() };
+    let tolerated = if narrows || is_only_bundle { active_faults(model) } else { Vec::new() };
     let refused: Vec<&Fault> = found.iter().filter(|fault| !is_restored && !fault.is_among(&tolerated)).collect();
     if refused.is_empty() {
         notes.extend(found.iter().map(|fault| format!("still to fix: {fault}")));
@@ -54,6 +60,6 @@ pub(crate) fn admit(model: &Model, new: &Candidate, is_restored: bool) -> Result
     }
     let what = format!("{}; nothing was changed", counted(refused.len(), "error"));
     let details = refused.iter().map(|fault| format!("error: {fault}")).collect();
-    let next = "`tidegate config check DIR` shows where they are";
+    let next = "fix them and apply the files again; `tidegate config check DIR` shows the lines of most";
     Err(Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(details)))
 }

@@ -126,7 +126,9 @@ pub(crate) struct ReloadSources(Mutex<BTreeMap<Source, LastRead>>);
 impl ReloadSources {
     /// Reads the server's directory at startup. `rollout` is the ID of the newest rollout. Blocks.
     pub(crate) fn read_directory(&self, dir: &Path, active: &Candidate, rollout: u64) {
-        let Ok(loaded) = tidegate_config::load_dir(dir) else { return };
+        let Ok(loaded) = tidegate_config::load_dir(dir).and_then(|files| files.succeeding(&active.fleet)) else {
+            return;
+        };
         let Some(files) = Residency::of_files(loaded.or_bundle_of(active.bundle.files())) else { return };
         let was_current = files.beyond(&Residency::of(active), &files.countries()).is_empty();
         lock(&self.0).insert(Source::Directory, LastRead { files, was_current, rollout });

@@ -151,6 +151,7 @@ pub(crate) fn tokens(path: &Path) -> Result<Tokens> {
 /// Builds a candidate from validated documents. The policy must compile and evaluate for every query of this fleet.
 /// Results are logged, and those that would widen the configuration's permissions are counted.
 pub(crate) fn candidate(loaded: Loaded, widenings_refused: &IntCounter) -> Result<Candidate, Vec<String>> {
+    let loaded = loaded.with_stated_hops().map_err(|errors| vec![errors.to_string()])?;
     let bundle = Bundle::compile(loaded.policy).map_err(|e| vec![e.to_string()])?;
     let outcome = evaluate_policy(&bundle, &loaded.fleet)?;
     let hash = hex(&bundle.hash());
@@ -206,7 +207,7 @@ pub(crate) fn initial_candidate(
     };
     let Some(documents) = committed else {
         let unusable = || format!("the configuration in {} cannot be used", dir.display());
-        return from_dir.and_then(to_candidate).with_context(unusable);
+        return from_dir.and_then(refuse_open_listeners).and_then(to_candidate).with_context(unusable);
     };
     let texts = documents.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned())).collect();
     let loaded = tidegate_config::load_documents(texts).map_err(|errors| anyhow::anyhow!("{errors}"));
@@ -214,11 +215,19 @@ pub(crate) fn initial_candidate(
         Ok(active) => active,
         Err(why) => return fallback_candidate(dir, from_dir.and_then(to_candidate), named, &why),
     };
-    if let Some(differs) = differs(dir, from_dir, active.fleet.revision, &active.bundle) {
+    if let Some(differs) = differs(dir, from_dir, &active.fleet, &active.bundle) {
         let remedy = "the committed configuration stays active until you run `tidegate config reload --reason ...`";
         tracing::error!("{differs}; {remedy}");
     }
     Ok(active)
+}
+
+/// An empty store has no revision from which a listener could inherit its trust in every client.
+fn refuse_open_listeners(loaded: Loaded) -> Result<Loaded> {
+    if let Some(fault) = tidegate_config::open_listeners(&loaded.fleet).first() {
+        bail!("{fault}");
+    }
+    Ok(loaded)
 }
 
 /// Falls back to `dir` when this version rejects the committed configuration, but only if its revision is `named`. This
@@ -248,22 +257,24 @@ fn fallback_candidate(
 pub(crate) fn differs(
     dir: &Path,
     from_dir: Result<Loaded, impl Display>,
-    active_revision: Revision,
+    active: &Fleet,
     active_policy: &Bundle,
 ) -> Option<String> {
-    describe_difference(dir, compare(from_dir, active_revision, active_policy), active_revision)
+    describe_difference(dir, compare(from_dir, active, active_policy), active.revision)
 }
 
 /// Like [`other_revision`], for files that may not have loaded.
 pub(crate) fn compare(
     from_dir: Result<Loaded, impl Display>,
-    active_revision: Revision,
+    active: &Fleet,
     active_policy: &Bundle,
 ) -> Result<Option<Revision>, String> {
-    match from_dir {
-        Ok(from_dir) => other_revision(from_dir, active_revision, active_policy),
-        Err(errors) => Err(errors.to_string().trim_end().replace('\n', ", ")),
-    }
+    let successor = from_dir.map_err(on_one_line)?.succeeding(active).map_err(on_one_line)?;
+    other_revision(successor, active.revision, active_policy)
+}
+
+fn on_one_line(errors: impl Display) -> String {
+    errors.to_string().trim_end().replace('\n', ", ")
 }
 
 /// Puts the result of [`compare`] into words.

@@ -3,7 +3,7 @@ apiVersion: tidegate/v1
 kind: Service
 name: payroll
 spec:
-  listener: { name: public, address: 0.0.0.0, port: 10000 }
+  listener: { name: public, address: 0.0.0.0, port: 10000, trustedHops: [10.0.9.0/24] } # the gateway in front
   domains: [payroll.example]
   routes:
     - { prefix: /stream, timeout: none, perTryTimeout: none, retries: 0 }

@@ -4,7 +4,7 @@ kind: Service
 name: payroll
 spec:
   # Edges listen here. Services with the same listener share its port and are distinguished by domain.
-  listener: { name: public, address: 0.0.0.0, port: 10000 }
+  listener: { name: public, address: 0.0.0.0, port: 10000, trustedHops: [10.0.9.0/24] } # the gateway in front
   domains: [payroll.example]
 
   # Matched in order, so put more specific prefixes first. `none` is for long-lived streams.

@@ -60,6 +60,8 @@ pub(super) fn listener(settings: &ListenerSettings, keys: &mut PresentKeys) {
         tcp,
         tls,
         trusted_hops,
+        clients_set_class,
+        keeps_paths,
         proxy_protocol_from,
         access_log,
         max_header_kib,
@@ -83,6 +85,7 @@ pub(super) fn listener(settings: &ListenerSettings, keys: &mut PresentKeys) {
         trusted_hops.as_ref().map(|TrustedHops { ranges, .. }| format!("[{}]", listed(ranges.iter()))),
     );
     keys.value("chainedHops", trusted_hops.as_ref().and_then(|hops| hops.is_chained.then_some("true")));
+    keys.flag("clientsSetClass", *clients_set_class).value("normalizePath", keeps_paths.then_some(false));
     keys.list("proxyProtocol.from", proxy_protocol_from)
         .value("maxHeaderSize", max_header_kib.map(|kib| format!("{kib} KB")));
     keys.time("headersTimeout", *headers_timeout).time("idleTimeout", *idle_timeout);

@@ -35,6 +35,7 @@ pub(super) fn check_fleet(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
         super::upstream::check_address_ranges(raw, built, sink);
         super::upstream::check_tls_names(raw, built, sink);
         super::routes::check_residency(raw, built, sink);
+        super::raw_paths::check(built, sink);
         super::dns_names::check_residency(raw, &built.fleet, sink);
         demand(built, sink);
     }
@@ -81,7 +82,9 @@ pub(super) fn exposures(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
             ClassMatch::Header { name, .. } => Some(name),
             _ => None,
         });
-        if let (Some(header), None) = (header, &service.listener.settings.trusted_hops) {
+        if let Some(header) = header
+            && service.listener.settings.lets_anyone_set_class()
+        {
             let what = format!("anyone who can reach the listener can choose a class with the header `{header}`");
             warn(&built.listener_at[i], ".trustedHops", what, "list the gateways that set the header", sink);
         }

@@ -16,6 +16,7 @@ pub(super) fn lower(doc: &Doc<ServiceSpec>, built: &mut PartialFleet, sink: &mut
     let nested_lines = [(".name", spec.name.line), (".address", spec.address.line), (".port", spec.port.line)];
     let mut nested_lines = nested_lines.map(|(key, line)| (key.to_owned(), line)).to_vec();
     nested_lines.extend(spec.health_port.as_ref().map(|number| (".healthPort".to_owned(), number.line)));
+    nested_lines.extend(spec.normalize_path.as_ref().map(|stated| (".normalizePath".to_owned(), stated.line)));
     built.listener_at.push(SourcePosition {
         src: src.clone(),
         line: spec.name.line,
@@ -98,6 +99,8 @@ fn settings(spec: &ListenerSpec, src: &Src, sink: &mut Sink) -> ListenerSettings
         tcp: spec.protocol.as_ref().is_some_and(|protocol| protocol.value == ListenerProtocolSpec::Tcp),
         tls: spec.tls.as_ref().map(|spec| tls(spec, src, sink)),
         trusted_hops: hops.map(|ranges| TrustedHops { ranges, is_chained: chained.is_some() }),
+        clients_set_class: spec.clients_set_class.as_ref().is_some_and(|stated| stated.value),
+        keeps_paths: spec.normalize_path.as_ref().is_some_and(|stated| !stated.value),
         proxy_protocol_from: upstream::address_ranges(balancers, src, &key("proxyProtocol.from"), sink),
         access_log: spec.access_log.as_ref().map(|path| file(path, src, &key("accessLog"), sink)),
         max_header_kib,

@@ -21,6 +21,7 @@ mod limits;
 mod listener;
 mod location;
 mod policy;
+mod raw_paths;
 mod routes;
 mod rules;
 mod sample;

@@ -4,6 +4,7 @@ use super::check::{error, warn};
 use super::text::{covers, is_host};
 use super::{PartialFleet, tokens};
 use crate::diagnostic::{Sink, Src};
+use crate::hosts::accepts_class_header;
 use crate::raw::{At, ClassSpec, Doc, HeaderSpec, MatchSpec, ServiceSpec};
 use std::mem::discriminant;
 use tidegate_domain::redirect::is_below;
@@ -131,14 +132,14 @@ pub(super) fn check(service: &Service, built: &PartialFleet, sink: &mut Sink) {
             let hint = "use one header or claim with different values, and names or paths that do not overlap";
             error(position, ".match", format!("class `{}` {why}", built.fleet.classes[other.at()].name), hint, sink);
         }
-        let no_hops = service.listener.settings.trusted_hops.as_ref().is_some_and(|hops| hops.ranges.is_empty());
-        if matches!(own, ClassMatch::Header { .. }) && no_hops && built.fleet.sidecars.is_empty() {
+        let is_refused = !accepts_class_header(&service.listener.settings);
+        if matches!(own, ClassMatch::Header { .. }) && is_refused && built.fleet.sidecars.is_empty() {
             let what = "the listener trusts no hop, so every request with this header gets HTTP 451".to_owned();
             warn(
                 position,
                 ".match",
                 what,
-                "list the gateway in `trustedHops`, or select the class in another way",
+                "list the gateway in `trustedHops`, set `clientsSetClass`, or select the class in another way",
                 sink,
             );
         }

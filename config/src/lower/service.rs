@@ -133,6 +133,8 @@ fn tcp_routing(doc: &Doc<ServiceSpec>, sink: &mut Sink) -> (Vec<String>, Vec<Rou
         ("classes[0].rateLimit", spec.declared_classes().iter().any(|class| class.rate_limit.is_some())),
         ("listener.clientLimits.requests", client_limits.is_some_and(|limits| limits.value.requests.is_some())),
         ("listener.trustedHops", listener.trusted_hops.is_some()),
+        ("listener.clientsSetClass", listener.clients_set_class.is_some()),
+        ("listener.normalizePath", listener.normalize_path.is_some()),
         ("listener.maxHeaderSize", listener.max_header_size.is_some()),
         ("listener.headersTimeout", listener.headers_timeout.is_some()),
         ("listener.tls.redirectPort", listener.tls.as_ref().is_some_and(|tls| tls.value.redirect_port.is_some())),
@@ -377,20 +379,7 @@ fn class(
     let src = &doc.src;
     let permitted = permitted(&spec.permitted, src, &format!("{key}.permitted"), built, sink);
     let matched_by = selectors::lower(spec, doc, key, sink);
-    let header = spec.matched_by.as_ref().and_then(|selector| selector.value.header.as_ref());
-    let client_can_set = match (&spec.client_can_set, header) {
-        (Some(stated), _) => stated.value,
-        // With `trustedHops`, the listener accepts the header only from those hops, and not from a client.
-        (None, Some(_)) if doc.spec.listener.trusted_hops.is_some() => false,
-        (None, Some(header)) => {
-            let hint = "set `clientCanSet`; use false only if something in front of the edge sets or strips the header";
-            let what = "required for a class selected by a header";
-            sink.error(src, header.name.line, &format!("{key}.clientCanSet"), what, hint);
-            true
-        }
-        // A client can always choose the host and the path.
-        (None, None) => matches!(matched_by, ClassMatch::Host(_) | ClassMatch::PathPrefix(_)),
-    };
+    let client_can_set = client_can_set(spec, doc, &matched_by, key, sink);
     let mut demand = Vec::new();
     for (group, load) in &spec.demand {
         let key = format!("{key}.demand.{group}");
@@ -419,6 +408,39 @@ fn class(
         provider_share_max: share.map_or(Bps::FULL, |t| unit(t, units::share, src, &share_key, sink)),
         migration_cost: cost.map_or(PicoDollars(0), |t| unit(t, units::money, src, &cost_key, sink)),
         rate_limit: spec.rate_limit.as_ref().map(|rate| limits::rate(rate, src, &format!("{key}.rateLimit"), sink)),
+    }
+}
+
+fn client_can_set(
+    spec: &ClassSpec,
+    doc: &Doc<ServiceSpec>,
+    matched_by: &ClassMatch,
+    key: &str,
+    sink: &mut Sink,
+) -> bool {
+    let stated = spec.client_can_set.as_ref();
+    let Some(header) = spec.header() else {
+        // A client can always choose the host and the path.
+        let is_in_url = matches!(matched_by, ClassMatch::Host(_) | ClassMatch::PathPrefix(_));
+        return stated.map_or(is_in_url, |stated| stated.value);
+    };
+    let key = format!("{key}.clientCanSet");
+    let listener = &doc.spec.listener;
+    let clients_set_class = listener.clients_set_class.as_ref().is_some_and(|stated| stated.value);
+    match stated {
+        Some(At { value: false, line }) if clients_set_class => {
+            let what = "the listener's `clientsSetClass` lets every client send this header";
+            sink.error(&doc.src, *line, &key, what, "remove that key, or give this service another listener");
+            false
+        }
+        Some(stated) => stated.value,
+        None if listener.trusted_hops.is_some() => clients_set_class,
+        None => {
+            let what = "required for a class selected by a header";
+            let hint = "write `clientCanSet: true`, or list the gateways that set the header in `listener.trustedHops`";
+            sink.error(&doc.src, header.name.line, &key, what, hint);
+            true
+        }
     }
 }
 

@@ -19,9 +19,16 @@ pub(crate) struct ListenerSpec {
     pub(crate) protocol: Option<At<ListenerProtocolSpec>>,
     /// Terminates TLS.
     pub(crate) tls: Option<At<ListenerTlsSpec>>,
-    /// Addresses of the gateways in front of the proxies, in CIDR notation; `[]` if there are none. Only they may set a
-    /// class header and `X-Forwarded-Proto`. If this is omitted, any client may set a class header.
+    /// Addresses of the gateways in front of the proxies, in CIDR notation. Only they may send forwarding headers, such
+    /// as `X-Forwarded-Proto`, and class headers. Defaults to none.
     pub(crate) trusted_hops: Option<Vec<At<String>>>,
+    /// Lets every client send a class header, and not only the `trustedHops`. Defaults to `true` if `trustedHops` is
+    /// omitted and the listener's header classes have `clientCanSet: true`, and to `false` otherwise.
+    pub(crate) clients_set_class: Option<At<bool>>,
+    /// With `false`, paths reach the endpoints as they were sent, which signed requests such as those of S3 need. No
+    /// route or class may then depend on the path. Defaults to `true`: `.` and `..` are resolved, and needless escapes
+    /// decoded.
+    pub(crate) normalize_path: Option<At<bool>>,
     /// Requests pass several `trustedHops` in a row, such as a CDN and a load balancer. The client is then the last entry of
     /// `X-Forwarded-For` that is no trusted hop. Defaults to `false`: the client is the last entry.
     pub(crate) chained_hops: Option<At<bool>>,

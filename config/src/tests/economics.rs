@@ -1,6 +1,7 @@
 //! Tests of cost documents: units, contradictions, built-in tariffs, and that every key affects the revision and the
 //! diff.
 
+use super::{GATEWAY, SERVICE, edited, load};
 use crate::{Diagnostics, EXAMPLE_PRICES, Loaded, compare, example_payroll, load_dir, load_documents, shipped_tariffs};
 use tidegate_domain::{GB, Millis, PicoDollars, RegionName};
 
@@ -21,11 +22,15 @@ fn example_revisions_are_stable() {
         loaded.fleet.revision.to_string()
     };
     let with_prices = |prices: String| {
-        let loaded = load_documents([example_payroll(), vec![("prices.yaml".to_owned(), prices)]].concat()).unwrap();
-        loaded.fleet.revision.to_string()
+        load([edited(&[(SERVICE, GATEWAY, "")]), vec![("prices.yaml".to_owned(), prices)]].concat())
+            .fleet
+            .revision
+            .to_string()
     };
-    assert_eq!(revision("payroll"), "eed4364bb840");
-    assert_eq!(revision("payroll-priced"), with_prices(EXAMPLE_PRICES.to_owned()));
+    assert_eq!(revision("payroll"), "86bcabd88c77");
+    let priced = load([example_payroll(), vec![("prices.yaml".to_owned(), EXAMPLE_PRICES.to_owned())]].concat());
+    assert_eq!(revision("payroll-priced"), priced.fleet.revision.to_string());
+    // These hashes are of releases whose example named no gateway.
     assert_eq!(with_prices(EXAMPLE_PRICES.replace("2026-12.3", "2026-12.2")), "c1c1486ee0cc");
     let released = EXAMPLE_PRICES.replace("2026-12.3", "2026-12").replace("paybackWindow", "# paybackWindow");
     assert_eq!(with_prices(released), "dbf0e1f93721");

@@ -129,11 +129,12 @@ fn mistakes_are_named_with_their_fix() {
 
 #[test]
 fn only_plain_text_and_open_class_headers_count_as_exposures() {
-    let exposures: Vec<_> =
-        edited("", "").unwrap().exposures.into_iter().map(|found| (found.file, found.key)).collect();
-    let expected =
-        ["spec.upstream.tls", "spec.listener.trustedHops"].map(|key| ("service.yaml".to_owned(), key.to_owned()));
-    assert_eq!(exposures, expected);
+    let exposures =
+        |loaded: crate::Loaded| Vec::from_iter(loaded.exposures.into_iter().map(|found| (found.file, found.key)));
+    let plain_text = ("service.yaml".to_owned(), "spec.upstream.tls".to_owned());
+    assert_eq!(exposures(edited("", "").unwrap()), std::slice::from_ref(&plain_text));
+    let public = edited("trustedHops: [10.9.0.0/16]", "trustedHops: []\n    clientsSetClass: true").unwrap();
+    assert_eq!(exposures(public), [("app.yaml".to_owned(), "spec.listener.trustedHops".to_owned()), plain_text]);
 }
 
 #[test]

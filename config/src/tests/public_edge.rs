@@ -245,7 +245,8 @@ fn unusable_set_that_earlier_releases_accepted_loads_unchanged_as_a_fault() {
         r#"{"keys":[{"e":"AQAB","kty":"RSA","n":"AQAB"}]}"#
     );
     assert_eq!(loaded.faults.len(), 1);
-    assert_eq!(faults(&loaded.fleet, &PolicyMask::default()).len(), 1);
+    let found = faults(&loaded.fleet, &PolicyMask::default());
+    assert_eq!(found.iter().filter(|fault| fault.what.contains("jwks")).count(), 1);
 }
 
 #[test]

@@ -17,7 +17,7 @@ apiVersion: tidegate/v1
 kind: Service
 name: shop
 spec:
-  listener: {{ name: front, address: 0.0.0.0, port: 80 }}
+  listener: {{ name: front, address: 0.0.0.0, port: 80, trustedHops: [10.0.9.0/24] }}
   domains: ["*.shop.test"]
   routes: [{routes}]
   healthCheck: {{ tcp: {{}} }}
@@ -32,7 +32,7 @@ apiVersion: tidegate/v1
 kind: Service
 name: blog
 spec:
-  listener: {{ name: other, address: 0.0.0.0, port: 8080 }}
+  listener: {{ name: other, address: 0.0.0.0, port: 8080, trustedHops: [] }}
   domains: [blog.test, eu.shop.test]
   healthCheck: {{ tcp: {{}} }}
   classes: [{{ name: eu, permitted: [anywhere] }}]
@@ -355,7 +355,7 @@ fn class_header_that_is_no_longer_trusted_is_a_widening_beside_a_wider_host() {
     after.services[service.at()].listener.settings.trusted_hops =
         Some(tidegate_domain::TrustedHops { is_chained: false, ranges: Vec::new() });
     let line =
-        "shop: the class header of any client may now be ignored, and its requests served as shop/open (anywhere)";
+        "shop: the class header of 10.0.9.0/24 may now be ignored, and its requests served as shop/open (anywhere)";
     assert_eq!(compare(&before, &after).widenings, [line]);
 }
 

@@ -27,12 +27,13 @@ fn revision_of_a_sampled_fleet_is_the_released_one() {
     assert_eq!(revision(FLEET.replace(last, &endpoints)), "d7b0cf26448c");
 }
 
-/// An example that changes on purpose takes its new revision from `config check` of the last release.
+/// That release's examples named no gateway. An example that changes on purpose takes its new revision from `config
+/// check` of the last release.
 #[test]
 fn revisions_of_the_examples_are_the_released_ones() {
     let released = ["0f6882232c9b", "eed4364bb840", "fc71c264a34b", "13fa94db631f", "68468f31f405", "c27d3e9bd4bf"];
     for ((name, files), released) in EXAMPLES.into_iter().zip(released) {
-        let files = files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned()));
+        let files = files.iter().map(|(path, text)| ((*path).to_owned(), text.replace(GATEWAY, "")));
         assert_eq!(load(files.collect()).fleet.revision.to_string(), released, "{name}");
     }
 }

@@ -20,8 +20,13 @@ pub struct ListenerSettings {
     /// Connections are relayed without reading them as HTTP.
     pub tcp: bool,
     pub tls: Option<ListenerTls>,
-    /// If `None`, every client may set a class header.
+    /// If `None`, every client may send class and forwarding headers. Among the HTTP listeners of edges, only those of
+    /// a revision that release 0.4.0 or an earlier one stored have no value.
     pub trusted_hops: Option<TrustedHops>,
+    /// Every client may send a class header, and not only the trusted hops.
+    pub clients_set_class: bool,
+    /// Paths are forwarded as they were sent, instead of normalised.
+    pub keeps_paths: bool,
     /// If not empty, only these addresses may connect, and they must send a PROXY protocol header.
     pub proxy_protocol_from: Vec<IpNet>,
     /// Absolute path of the JSON access log on each proxy.
@@ -35,6 +40,14 @@ pub struct ListenerSettings {
     pub health_port: Option<u16>,
     pub client_limits: Option<ClientLimits>,
     pub addresses: Option<AddressLists>,
+}
+
+impl ListenerSettings {
+    /// Whether a client that is no trusted hop may send a class header.
+    #[must_use]
+    pub fn lets_anyone_set_class(&self) -> bool {
+        self.trusted_hops.is_none() || self.clients_set_class
+    }
 }
 
 /// The gateways whose class header and `X-Forwarded-*` headers are trusted.

@@ -12,6 +12,7 @@ use envoy_types::pb::envoy::extensions::http::original_ip_detection::xff::v3::{X
 use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatcher, StringMatcher, string_matcher::MatchPattern};
 use envoy_types::pb::google::protobuf::BoolValue;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use tidegate_domain::{ClassMatch, Fleet, IpNet};
 use tidegate_proto::extensions;
 use tidegate_xds::message;
@@ -80,6 +81,20 @@ pub(crate) fn forwarding_removal(fleet: &Fleet, frontend: &Frontend<'_>) -> Type
     }
     let removals: Vec<Value> = names.into_iter().flat_map(spellings).map(|name| json!({ "remove": name })).collect();
     filters::early_mutation(&removals)
+}
+
+/// The class headers that routes remove from the requests of a client that is no trusted hop.
+pub(crate) fn reserved_for_hops(fleet: &Fleet, frontend: &Frontend<'_>) -> BTreeSet<String> {
+    let mut reserved = BTreeSet::new();
+    let mut public = BTreeSet::new();
+    for class in frontend.classes(fleet).into_iter().map(|class| &fleet.classes[class.at()]) {
+        let ClassMatch::Header { name, .. } = &class.matched_by else { continue };
+        // A service behind a `backendRef` has another listener, which may accept its header only from gateways.
+        let is_public = frontend.settings.clients_set_class && class.client_can_set;
+        let names = if is_public { &mut public } else { &mut reserved };
+        names.insert(name.clone());
+    }
+    &reserved - &public
 }
 
 /// Removes the port and brackets from the last entry of a trusted hop's `X-Forwarded-For`. Some gateways write

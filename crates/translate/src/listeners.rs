@@ -309,7 +309,7 @@ pub(crate) fn basic_manager(name: &str, routes: RouteSpecifier, settings: &Liste
         })),
         generate_request_id: yes,
         preserve_external_request_id: true,
-        normalize_path: yes,
+        normalize_path: Some(message!(BoolValue { value: !settings.keeps_paths })),
         // `eu.example.org.` is `eu.example.org`, and must select the same class.
         strip_trailing_host_dot: true,
         request_headers_timeout: headers_timeout(settings),

@@ -3,7 +3,7 @@
 //! | Resource | Name | One for each |
 //! |---|---|---|
 //! | Listener and route configuration | `public` | `listener` in the configuration. A TCP listener has no routes |
-//! | Route configuration | `public/untrusted` | Listener with `trustedHops`. It serves all other clients |
+//! | Route configuration | `public/untrusted` | HTTP listener of edges. It serves clients that are no trusted hops |
 //! | Listener and route configuration | `public/redirect` | `redirectPort` |
 //! | Listener and route configuration | `public/health` | `healthPort` |
 //! | Cluster and endpoint assignment | `payroll/eu` | Class |
@@ -33,7 +33,7 @@ pub fn class(fleet: &Fleet, cluster: &str) -> Option<ClassIx> {
     service.classes.iter().copied().find(|c| fleet.classes[c.at()].name.as_str() == class)
 }
 
-/// The route configuration for clients that may not set a class header. The others get the one named like the listener,
+/// The route configuration for clients that are no trusted hops. The others get the one named like the listener,
 /// so a gateway's open connections keep working when `trustedHops` is first declared.
 pub(crate) fn untrusted_routes(listener: &str) -> String {
     format!("{listener}/untrusted")

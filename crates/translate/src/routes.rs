@@ -175,7 +175,7 @@ pub(crate) fn all(
     all
 }
 
-/// The routes to a frontend's services: for the clients that may set a class header, for the others, or both.
+/// The routes to a frontend's services: for trusted hops, for other clients, or both.
 fn service_routes(
     fleet: &Fleet,
     index: &FleetIndex,
@@ -186,14 +186,11 @@ fn service_routes(
     let services = || frontend.services.iter().map(|service| &fleet.services[service.at()]);
     let hosts = |service| domains(frontend, service).into_iter().chain(class_hosts(fleet, service).into_keys());
     let listener_domains = &services().flat_map(hosts).collect();
-    let selectors = frontend.classes(fleet).into_iter().map(|class| &fleet.classes[class.at()].matched_by);
-    let class_headers: BTreeSet<&String> =
-        selectors.filter_map(|by| if let ClassMatch::Header { name, .. } = by { Some(name) } else { None }).collect();
     let build = |name: String, trusted: bool| {
         let builder = |&service| Builder { fleet, index, plan, group, frontend, service, trusted, listener_domains };
         let mut removed = client_headers::certificate_lookalikes(frontend);
         if !trusted {
-            removed.extend(class_headers.iter().map(ToString::to_string));
+            removed.extend(client_headers::reserved_for_hops(fleet, frontend));
         }
         message!(RouteConfiguration {
             name,
@@ -320,7 +317,7 @@ struct Builder<'a> {
     group: GroupIx,
     frontend: &'a Frontend<'a>,
     service: ServiceIx,
-    /// Whether the peer may set a class header.
+    /// Whether the peer may send forwarding headers and any class header.
     trusted: bool,
     /// The domains and class hosts of all services on its listener.
     listener_domains: &'a BTreeSet<String>,
@@ -340,7 +337,8 @@ impl Builder<'_> {
             let mut routes: Vec<Route> =
                 malformed.map(|matcher| self.malformed(&vec![matcher].into(), "host", "malformed")).collect();
             let fixed: Vec<ClassIx> = self.frontend.class.into_iter().chain(class).collect();
-            for (conditions, selected) in selection::rules(self.fleet, self.service, &fixed, self.trusted) {
+            let may_set_class = self.trusted || self.frontend.settings.clients_set_class;
+            for (conditions, selected) in selection::rules(self.fleet, self.service, &fixed, may_set_class) {
                 match selected {
                     Selected::Class(class) => routes.extend(self.class_routes(class, &conditions, "")),
                     Selected::Unmatched(class) => routes.extend(self.class_routes(class, &conditions, "unmatched:")),

@@ -91,6 +91,13 @@ impl Node {
         if let Value::List(items) = &mut self.value { Rc::make_mut(items).as_mut_slice() } else { &mut [] }
     }
 
+    /// The keys and values of a mapping. Other values have none.
+    pub fn entries_mut(&mut self) -> impl Iterator<Item = (&str, &mut Self)> {
+        let entries: &mut [Entry] =
+            if let Value::Map(entries) = &mut self.value { Rc::make_mut(entries).as_mut_slice() } else { &mut [] };
+        entries.iter_mut().map(|Entry { key, value }| (&*key.text, value))
+    }
+
     pub fn get_mut(&mut self, key: &str) -> Option<&mut Self> {
         let Value::Map(entries) = &mut self.value else { return None };
         Rc::make_mut(entries).iter_mut().find(|entry| entry.key() == key).map(|entry| &mut entry.value)

@@ -96,6 +96,8 @@ pub(crate) struct HttpSettings {
     pub(crate) head_max: usize,
     /// The host of an HTTP/1.0 request that names none. If `None`, such a request is refused.
     pub(crate) default_host: Option<String>,
+    /// Paths are forwarded as they were sent.
+    pub(crate) keeps_paths: bool,
     /// The headers that only trusted hops may send, such as `Forwarded`.
     pub(crate) forwarding_headers: Vec<HeaderName>,
     /// The token verifiers come from ECDS, so `token_verifiers` is empty.
@@ -305,9 +307,9 @@ fn connection_manager(chain: &FilterChain) -> Result<(HttpConnectionManager, Str
     // the edge has that behaviour built in.
     only_fields!(&manager; route_specifier, request_headers_timeout, http_filters, common_http_protocol_options,
         max_request_headers_kb, access_log, early_header_mutation_extensions, http_protocol_options,
-        original_ip_detection_extensions, stat_prefix,
+        original_ip_detection_extensions, normalize_path, stat_prefix,
         server_name, use_remote_address, xff_num_trusted_hops, internal_address_config, generate_request_id,
-        preserve_external_request_id, normalize_path, strip_trailing_host_dot, local_reply_config)?;
+        preserve_external_request_id, strip_trailing_host_dot, local_reply_config)?;
     Ok((manager, rds.route_config_name))
 }
 
@@ -331,6 +333,7 @@ fn http(
         idle_timeout: limit(common.idle_timeout.as_ref()),
         head_max: manager.max_request_headers_kb.map_or(60, |kib| kib.value.min(1024)) as usize * 1024,
         default_host: default_host.filter(|host| !host.is_empty()),
+        keeps_paths: manager.normalize_path.is_some_and(|normalises| !normalises.value),
         forwarding_headers: manager.early_header_mutation_extensions.iter().flat_map(removed_headers).collect(),
         discovers_tokens,
         token_verifiers: jwt.map(token_verifiers).transpose()?.unwrap_or_default(),

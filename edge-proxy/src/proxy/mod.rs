@@ -180,7 +180,7 @@ impl Client {
     fn route(&self, session: &mut ServerSession, context: &mut RequestContext<'_>) -> Result<Action, LocalReply> {
         let settings = context.settings;
         headers::check_count(session)?;
-        request::normalise(session, settings.default_host.as_deref()).inspect_err(|_| session.set_keepalive(None))?;
+        request::normalise(session, settings).inspect_err(|_| session.set_keepalive(None))?;
         if !context.trusted {
             headers::remove_forwarding(session.req_header_mut(), &settings.forwarding_headers);
         }

@@ -19,7 +19,7 @@
 use super::LocalReply;
 use crate::accept::Peer;
 use crate::jwt::{TokenVerifier, Tokens};
-use crate::model::{FieldName, RequestHeaders};
+use crate::model::{FieldName, HttpSettings, RequestHeaders};
 use http::uri::Authority;
 use http::{HeaderValue, Method, Version, header};
 use pingora::http::RequestHeader;
@@ -29,9 +29,9 @@ use tidegate_proto::request::CLIENT_NAMES_HEADER;
 use tidegate_proto::request::LOOP_HEADER;
 use tidegate_proto::tokens::FILTERS_HEADER;
 
-/// Rejects an ambiguous request. Any other gets an origin-form target, a normalised path and one `Host` header.
-/// `default_host` is for an HTTP/1.0 request without a host.
-pub(super) fn normalise(session: &mut ServerSession, default_host: Option<&str>) -> Result<(), LocalReply> {
+/// Rejects an ambiguous request. Any other gets an origin-form target, one `Host` header, and a normalised path unless
+/// the listener keeps paths.
+pub(super) fn normalise(session: &mut ServerSession, settings: &HttpSettings) -> Result<(), LocalReply> {
     check_framing(session)?;
     let head = session.req_header_mut();
     if head.method == Method::CONNECT {
@@ -45,7 +45,7 @@ pub(super) fn normalise(session: &mut ServerSession, default_host: Option<&str>)
         }
     };
     let may_omit_host = head.version == Version::HTTP_10 && !head.headers.contains_key(header::HOST);
-    let default_host = if may_omit_host { default_host.map(str::as_bytes) } else { None };
+    let default_host = if may_omit_host { settings.default_host.as_deref().map(str::as_bytes) } else { None };
     let authority = authority.or(default_host);
     let requested_host = authority.or(head.headers.get(header::HOST).map(|host| host.as_bytes()));
     let requested_host = requested_host.and_then(|host| Authority::try_from(host).ok());
@@ -54,12 +54,14 @@ pub(super) fn normalise(session: &mut ServerSession, default_host: Option<&str>)
     let new_host =
         without_trailing_dot(requested_host.as_str()).or_else(|| authority.map(|_| requested_host.to_string()));
     let (path, query) = target.split_at(target.iter().position(|byte| *byte == b'?').unwrap_or(target.len()));
-    if path.windows(3).any(|part| part == b"%00") {
+    if !settings.keeps_paths && path.windows(3).any(|part| part == b"%00") {
         return Err(LocalReply::malformed("the path has a NUL"));
     }
     let needs_work = path.iter().any(|byte| matches!(byte, b'%' | b'\\' | b'.')) && path.starts_with(b"/");
     if needs_work || authority.is_some() {
-        let target = [&normal_path(path), query].concat();
+        // An absolute URL may have an empty path, which stands for `/`.
+        let path = if settings.keeps_paths && !path.is_empty() { path.to_vec() } else { normal_path(path) };
+        let target = [&path, query].concat();
         head.set_raw_path(&target).map_err(|_| LocalReply::malformed("the path is malformed"))?;
     }
     if let Some(host) = new_host {

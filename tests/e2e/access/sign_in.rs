@@ -74,7 +74,7 @@ fn blog(at: &Addresses) -> String {
   routes: [{{ prefix: /, timeout: 2s, perTryTimeout: 250ms, retries: 2 }}]
   healthCheck: {{ http: {{ path: /healthz }}, interval: 1s, timeout: 1s, unhealthyAfter: 2, healthyAfter: 1 }}
   classes:
-    - {{ name: eu, permitted: [DE, NL], match: {{ header: {{ name: x-class, value: eu }} }}, clientCanSet: false }}
+    - {{ name: eu, permitted: [DE, NL], match: {{ header: {{ name: x-class, value: eu }} }}, clientCanSet: true }}
   endpoints: [{{ region: one/a, host: {}, port: {} }}, {{ region: two/b, host: {}, port: {} }}]\n",
         at.listener.ip(),
         at.listener.port(),

@@ -21,6 +21,8 @@ mod key_material;
 mod key_rotation;
 mod limits_clients;
 #[cfg(feature = "slow")]
+mod listener_defaults;
+#[cfg(feature = "slow")]
 mod load;
 #[cfg(feature = "slow")]
 mod pairs;

@@ -138,7 +138,7 @@ fn actions(audit: &Audit) -> Vec<&str> {
 pub(super) struct Server {
     process: Process,
     api: SocketAddr,
-    workspace: Workspace,
+    pub(super) workspace: Workspace,
 }
 
 impl Server {
@@ -173,6 +173,12 @@ impl Server {
         let serving = until("the server has a plan", TIMEOUT, || async { server.cli::<Splits>(&["splits"]) });
         serving.await.with_context(|| server.process.printed())?;
         Ok(server)
+    }
+
+    /// Kills the server, and starts another on its store.
+    pub(super) async fn restart(mut self) -> Result<Self> {
+        self.process.sigkill()?;
+        Self::start(self.workspace, "").await
     }
 
     /// GETs an API path with the token in the fixture `token_file`.

@@ -62,7 +62,24 @@ fn load_example(documents: Vec<(String, String)>) -> anyhow::Result<FleetConfig>
     let mut policy = vec![file("policy.yaml", &[document("Policy", "residency", &spec)])];
     policy.extend(loaded.policy);
     policy.extend(loaded.policy_tests);
-    Ok(FleetConfig { fleet: loaded.fleet, policy, server_flags: Vec::new(), machines: None, keep_demand: false })
+    Ok(FleetConfig {
+        fleet: without_gateway(loaded.fleet),
+        policy,
+        server_flags: Vec::new(),
+        machines: None,
+        keep_demand: false,
+    })
+}
+
+/// The examples have a gateway in front that sets the class header. The harness's clients send it themselves.
+fn without_gateway(mut fleet: Fleet) -> Fleet {
+    for service in &mut fleet.services {
+        service.listener.settings.trusted_hops = None;
+    }
+    for class in &mut fleet.classes {
+        class.client_can_set |= matches!(class.matched_by, ClassMatch::Header { .. });
+    }
+    fleet
 }
 
 /// Adapts `fleet` to the harness: sets its addresses, shortens the dwell time to 20 s, and declares the actual load as

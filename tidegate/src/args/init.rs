@@ -4,7 +4,7 @@ use super::generate::host;
 use clap::Args;
 use std::path::PathBuf;
 use tidegate_config::EXAMPLES;
-use tidegate_domain::{Name, RegionName};
+use tidegate_domain::{IpNet, Name, RegionName};
 
 #[derive(Debug, Args)]
 pub(crate) struct Init {
@@ -32,6 +32,10 @@ pub(crate) struct Init {
     /// next free ports. Elsewhere it defaults to 80.
     #[arg(long, value_parser = port)]
     pub(crate) port: Option<u16>,
+    /// The addresses of a gateway in front of the proxies, such as `10.0.9.0/24`. Repeatable. Nobody else may send
+    /// forwarding headers, such as `X-Forwarded-Proto`.
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', conflicts_with = "example")]
+    pub(crate) trusted_hop: Vec<IpNet>,
     /// Read the region, workloads, routes and health check from this context of your kubeconfig. Repeat it for each
     /// cluster. Nothing in a cluster is changed.
     #[arg(long, value_name = "NAME")]

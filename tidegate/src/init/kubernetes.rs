@@ -103,6 +103,7 @@ pub(super) async fn from_clusters(args: &Init, prompt: &mut Prompt) -> Result<Dr
         service: service(args, &target.deployment, prompt)?,
         check: health_check(&chosen, first, &entries),
         routing,
+        trusted_hops: args.trusted_hop.clone(),
         backends: Backends::Pods { clusters, application: application(args, &surveys, target) },
         has_prices: args.prices,
         public_only: None,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use tidegate_config::TARIFF_EDITION;
-use tidegate_domain::{Name, RegionName, Scaler};
+use tidegate_domain::{IpNet, Name, RegionName, Scaler};
 
 const LINE_MAX: usize = 120;
 /// The gossip port of a prober that has an address of its own.
@@ -17,6 +17,8 @@ pub(super) struct Draft {
     pub(super) regions: Vec<Region>,
     pub(super) check: HealthCheck,
     pub(super) routing: Routing,
+    /// The gateways in front of the proxies.
+    pub(super) trusted_hops: Vec<IpNet>,
     pub(super) backends: Backends,
     pub(super) has_prices: bool,
     /// A region whose country the default class forbids. A second class, for [`PUBLIC_PATH`], may be served there.
@@ -174,10 +176,12 @@ impl Draft {
                 "  economics: {{ tariffs: {TARIFF_EDITION}, paybackWindow: 24h }} # applies once you add prices"
             ));
         }
+        let hops: Vec<String> = self.trusted_hops.iter().map(|range| scalar(&range.to_string())).collect();
+        let keys = format!("name: public, address: {address}, port: {listener}, trustedHops: [{}]", hops.join(", "));
         lines.extend([
             "  services:".into(),
             format!("    {name}:"),
-            format!("      listener: {{ name: public, address: {address}, port: {listener} }}"),
+            format!("      listener: {{ {keys} }} # hops are gateways in front"),
         ]);
         lines.extend(self.routing.render());
         lines.push(format!("      healthCheck: {{ {} }}", self.check.render()));
@@ -513,6 +517,7 @@ mod tests {
             regions: regions.into(),
             check: HealthCheck::Tcp,
             routing: Routing { domains, paths: vec![PathMatch::Exact("/up".into()), PathMatch::Prefix("/app".into())] },
+            trusted_hops: vec!["10.0.9.0/24".parse().unwrap(), "::1/128".parse().unwrap()],
             backends: Backends::Pods { clusters, application },
             has_prices: false,
             public_only: None,
@@ -527,5 +532,6 @@ mod tests {
         assert_eq!(fleet.kubernetes.placements.iter().filter(|placement| placement.is_follower()).count(), 11);
         assert!(fleet.kubernetes.clusters.iter().all(|cluster| cluster.node_autoscaling));
         assert_eq!(fleet.services[0].routes.len(), 2);
+        assert_eq!(fleet.services[0].listener.settings.trusted_hops.as_ref().unwrap().ranges, draft.trusted_hops);
     }
 }

@@ -22,7 +22,7 @@ fn directory_is_compared_under_the_active_bundle_unless_it_is_dropped() {
     let (server, _) = start(|_, request| {
         let own = tidegate_config::example_payroll().into_iter().map(|(name, text)| Document { name, text });
         let documents = own.chain(bundle_files()).collect();
-        let live = Configuration { api_version: VERSION.to_owned(), revision: "eed4364bb840".to_owned(), documents };
+        let live = Configuration { api_version: VERSION.to_owned(), revision: "86bcabd88c77".to_owned(), documents };
         if request == "GET /v1/config" { json(&live) } else { json(&preview("revision replaces")) }
     });
     let home = tempfile::tempdir().expect("temporary folder");

@@ -11,7 +11,7 @@ use tidegate_api::{Cells, Configuration, Document, Done, RolloutBegun, RolloutLi
 fn live() -> Configuration {
     let documents =
         tidegate_config::example_payroll().into_iter().map(|(name, text)| Document { name, text }).collect();
-    Configuration { api_version: VERSION.to_owned(), revision: "eed4364bb840".to_owned(), documents }
+    Configuration { api_version: VERSION.to_owned(), revision: "86bcabd88c77".to_owned(), documents }
 }
 
 fn line(id: u64, stage: &str, why: &str) -> RolloutLine {
@@ -20,7 +20,7 @@ fn line(id: u64, stage: &str, why: &str) -> RolloutLine {
         at_ms: 1_700_000_000_000 + i64::try_from(id).expect("a small number") * 60_000,
         by: "anna".to_owned(),
         reason: "more room".to_owned(),
-        from: "eed4364bb840".to_owned(),
+        from: "86bcabd88c77".to_owned(),
         to: format!("{id:012x}"),
         documents: format!("{:012x}", id * 3),
         changes: vec!["Region gcp/europe-west1 capacity: 120.000 req/s -> 121.000 req/s".to_owned()],
@@ -96,7 +96,7 @@ fn apply_survives_server_restart() {
 
 #[test]
 fn apply_with_cells_reports_the_enforcement_of_its_own_revision() {
-    let previous = || json(&Cells { revision: "eed4364bb840".to_owned(), ..cells(true) });
+    let previous = || json(&Cells { revision: "86bcabd88c77".to_owned(), ..cells(true) });
     let (out, _) = apply(&["--yes"], vec![|| json(&line(7, "taken", "")), previous, || json(&cells(true))]);
     let expected = "(rollout 7)\n+ ok revision 000000000007: enforced in all 2 cells\n  disconnected without";
     assert!(code(&out) == 0 && stdout(&out).contains(expected), "{out:?}");

@@ -60,14 +60,15 @@ pub(super) fn inputs(app: &App, model: &Model, readiness: &api::Readiness, direc
 /// if either side has changed.
 pub(super) async fn directory(app: &App, model: &Model) -> Option<String> {
     let dir = app.flags.config.clone()?;
-    let revision = model.fleet.revision;
+    let active = Arc::clone(&model.whole_fleet);
+    let revision = active.revision;
     let policy = model.bundle.clone();
     let problems = Arc::clone(&app.problems);
     let compare = move || {
         let files = ConfigFiles::read(&dir);
-        let Some(digest) = files.digest() else { return start::differs(&dir, files.load(), revision, &policy) };
+        let Some(digest) = files.digest() else { return start::differs(&dir, files.load(), &active, &policy) };
         let compared = Compared { files: digest, active_revision: revision, active_policy: policy.hash() };
-        let other = problems.last_comparison.reuse_or(compared, || start::compare(files.load(), revision, &policy));
+        let other = problems.last_comparison.reuse_or(compared, || start::compare(files.load(), &active, &policy));
         start::describe_difference(&dir, other, revision)
     };
     tokio::task::spawn_blocking(compare).await.unwrap_or_else(|error| Some(format!("comparison failed: {error}")))

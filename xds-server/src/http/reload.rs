@@ -24,8 +24,8 @@ pub(super) async fn reload(
     let model = app.model()?;
     let source = if documents.is_empty() { Source::Directory } else { Source::SentBy(subject.to_owned()) };
     let options = ReloadCommand { yes_remove, accept_gap, dry_run, ..ReloadCommand::default() };
-    let drop_bundle = false;
-    let (mut command, mut notes) = write.check(prepare(app, documents, &model, options, drop_bundle).await).await?;
+    let steps = ApplyOptions { skip_probes, drop_bundle: false, is_rollback: false };
+    let (mut command, mut notes) = write.check(prepare(app, documents, &model, options, steps).await).await?;
 
     if !dry_run {
         app.issuer_keys.request_fetches();
@@ -46,7 +46,6 @@ pub(super) async fn reload(
         notes.push(note);
     }
 
-    let steps = ApplyOptions { skip_probes, drop_bundle, is_rollback: false };
     let (reply, _) = apply_prepared(app, write, &model, command, notes, steps).await?;
     if !dry_run {
         let newest_before = model.rollout.as_ref().map_or(0, |rollout| rollout.id);

@@ -214,7 +214,7 @@ pub(super) async fn apply(
     options: ReloadCommand,
     steps: ApplyOptions,
 ) -> Result<(CommandReply, Option<Revision>), HttpError> {
-    let (command, notes) = write.check(prepare(app, documents, model, options, steps.drop_bundle).await).await?;
+    let (command, notes) = write.check(prepare(app, documents, model, options, steps).await).await?;
     apply_prepared(app, write, model, command, notes, steps).await
 }
 
@@ -371,8 +371,8 @@ async fn narrowing_step(
     // The whole change is checked for gaps. One that exists only until the rest is applied must not stop a narrowing.
     let options = ReloadCommand { yes_remove: command.yes_remove, accept_gap: true, ..ReloadCommand::default() };
     // These documents already have the right policy, so the active bundle must not be added to them.
-    let drop_bundle = true;
-    let Ok((mut first, _)) = prepare(app, documents, model, options, drop_bundle).await else {
+    let steps = ApplyOptions { skip_probes: true, drop_bundle: true, is_rollback: false };
+    let Ok((mut first, _)) = prepare(app, documents, model, options, steps).await else {
         return Ok(NarrowingStep::Inseparable);
     };
     let is_whole = first.candidate.fleet.revision == command.candidate.fleet.revision

@@ -3,6 +3,7 @@
 use super::auth::Caller;
 use super::extract::{JsonBody, PathParams, bad_request};
 use super::permission::Scope;
+use super::rollouts::ApplyOptions;
 use super::{HttpError, JsonResult, Shared, only_server, render, task_failed};
 use crate::app::App;
 use crate::runtime::clock;
@@ -13,6 +14,7 @@ use tidegate_api as api;
 use tidegate_api::render as api_render;
 use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code};
+use tidegate_config::Loaded;
 use tidegate_controller::{
     CommandReply, DrainCommand, DrainOwner, Input, Model, OperatorCommand, RampCommand, ReloadCommand, RestoreCommand,
 };
@@ -326,25 +328,30 @@ pub(super) async fn prepare(
     documents: Vec<api::Document>,
     model: &Arc<Model>,
     options: ReloadCommand,
-    drop_bundle: bool,
+    steps: ApplyOptions,
 ) -> Result<(ReloadCommand, Vec<String>), Box<ApiError>> {
     let dir = app.flags.config.clone();
     let active = Arc::clone(&model.whole_fleet);
     let widenings_refused = app.metrics.widenings_refused.clone();
     let policy = Arc::clone(&model.bundle);
     let read = tokio::task::spawn_blocking(move || {
+        let texts: Vec<(String, String)> = documents.into_iter().map(|d| (d.name, d.text)).collect();
         let loaded = match dir {
-            Some(dir) if documents.is_empty() => tidegate_config::load_dir(&dir),
-            _ => tidegate_config::load_documents(documents.into_iter().map(|d| (d.name, d.text)).collect()),
+            Some(dir) if texts.is_empty() => tidegate_config::load_dir(&dir),
+            // A stored revision keeps the meaning that it had.
+            _ if steps.is_rollback => tidegate_config::load_documents(texts),
+            _ => tidegate_config::load_new_documents(texts),
         };
-        let loaded = loaded.map_err(|errors| {
-            let details: Vec<String> = errors.to_string().lines().map(str::to_owned).collect();
-            let what = format!("{}; nothing was changed", api_render::counted(errors.errors(), "error"));
-            let next = "`tidegate config check DIR` prints the same list";
-            Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(details))
-        })?;
+        let loaded = loaded.and_then(|loaded| loaded.succeeding(&active)).and_then(Loaded::with_stated_hops).map_err(
+            |errors| {
+                let details: Vec<String> = errors.to_string().lines().map(str::to_owned).collect();
+                let what = format!("{}; nothing was changed", api_render::counted(errors.errors(), "error"));
+                let next = "`tidegate config check DIR` prints the same list";
+                Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(details))
+            },
+        )?;
         let had_bundle = loaded.has_bundle();
-        let loaded = if drop_bundle { loaded } else { loaded.or_bundle_of(policy.files()) };
+        let loaded = if steps.drop_bundle { loaded } else { loaded.or_bundle_of(policy.files()) };
         let change = tidegate_config::compare(&active, &loaded.fleet);
         let removals = tidegate_config::guard(&change, false).err().unwrap_or_default();
         let removals = removals.iter().map(ToString::to_string).collect();

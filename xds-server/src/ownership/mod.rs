@@ -48,7 +48,8 @@ pub(crate) async fn admit(flags: &Serve, store: &Arc<dyn Store>) -> Result<Keepe
     let dir = flags.config.clone();
     let store = Arc::clone(store);
     let judge = move || {
-        let directory = dir.and_then(|dir| tidegate_config::load_dir(&dir).ok());
+        // The owner's record may know this directory by the revision that an earlier release computed.
+        let directory = dir.and_then(|dir| tidegate_config::ConfigFiles::read(&dir).load_as_stored().ok());
         admit_with(claimant, directory.as_ref().map(|loaded| &loaded.fleet), &store)
     };
     tokio::task::spawn_blocking(judge).await?

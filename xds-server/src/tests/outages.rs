@@ -24,7 +24,8 @@ const DOCUMENTS: [(&str, &str, &str); 9] = [
     (
         "Service",
         "web",
-        "{ listener: { name: public, address: 127.0.0.1, port: 7200 }, healthCheck: { http: { path: / } }, \
+        "{ listener: { name: public, address: 127.0.0.1, port: 7200, trustedHops: [] }, \
+         healthCheck: { http: { path: / } }, \
          classes: [{ name: all, permitted: [DE, FR], demand: { edge: 50 rps } }], endpoints: [\
          { name: a-0, region: one/a, host: 127.0.0.1, port: 7300 }, \
          { name: a-1, region: one/a, host: 127.0.0.1, port: 7301 }, \

@@ -52,7 +52,8 @@ fn documents() -> String {
         endpoints.push(format!("{{ name: shop-{provider}, region: {region}, host: 127.0.0.1, port: 730{index} }}"));
     }
     let service = format!(
-        "{{ listener: {{ name: public, address: 127.0.0.1, port: 7200 }}, healthCheck: {{ http: {{ path: / }} }}, \
+        "{{ listener: {{ name: public, address: 127.0.0.1, port: 7200, trustedHops: [] }}, \
+         healthCheck: {{ http: {{ path: / }} }}, \
          classes: [{{ name: all, permitted: [DE], demand: {{ edge: 50 rps }} }}], endpoints: [{}] }}",
         endpoints.join(", ")
     );

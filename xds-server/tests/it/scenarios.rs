@@ -31,7 +31,7 @@ spec:
     - name: all
       permitted: [anywhere]
       match: { header: { name: x-class, value: all } }
-      clientCanSet: false
+      clientCanSet: true
       priority: 0
       demand: { edge-de: 10 rps }
       providerShareMax: 60 %

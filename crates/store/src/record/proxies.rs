@@ -12,7 +12,8 @@ use tidegate_proto::record as w;
 mirror! {
     Listener => w::Listener { name, address, port, settings }
     ListenerSettings => w::ListenerSettings { tcp, tls, trusted_hops, proxy_protocol_from, access_log, max_header_kib,
-        headers_timeout as headers_timeout_ms, idle_timeout as idle_timeout_ms, health_port, client_limits, addresses }
+        headers_timeout as headers_timeout_ms, idle_timeout as idle_timeout_ms, health_port, client_limits, addresses,
+        clients_set_class, keeps_paths }
     ClientLimits => w::ClientLimits { requests, connections, ipv6_prefix }
     RateLimit => w::RateLimit { per_second, burst }
     AddressLists => w::AddressLists { allow, deny }

@@ -72,7 +72,7 @@ spec:
     - name: eu
       permitted: [{permitted}]
       match: {{ header: {{ name: x-class, value: eu }} }}
-      clientCanSet: false
+      clientCanSet: true
       priority: {priority}
       demand: {{ edge-de: 40 rps }}
       providerShareMax: {share_max} %

@@ -100,7 +100,7 @@ impl Revision {
         let class = |name: &str, permitted: &[&str], rps: u64| {
             let demand: Value = groups.iter().map(|group| (group.clone(), format!("{rps} rps"))).collect();
             json!({"name": name, "permitted": permitted, "priority": 0, "demand": demand, "migrationCost": "$0",
-                "match": {"header": {"name": crate::backend::CLASS_HEADER, "value": name}}, "clientCanSet": false,
+                "match": {"header": {"name": crate::backend::CLASS_HEADER, "value": name}}, "clientCanSet": true,
                 "providerShareMax": "40 %"})
         };
         let mut europe = vec!["DE", "FR", "IE", "NL", "SE"];

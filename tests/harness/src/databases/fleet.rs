@@ -175,7 +175,7 @@ spec:
     - name: eu
       permitted: [DE, NL]
       match: {{ header: {{ name: x-class, value: eu }} }}
-      clientCanSet: false
+      clientCanSet: true
       priority: 0
       demand: {{ edge-de: 1 rps }}
       migrationCost: $0

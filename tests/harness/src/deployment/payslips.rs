@@ -37,7 +37,7 @@ pub(super) fn add_service(fleet: &Fleet, network: &Network, topology: &mut Topol
         let demand = format!("{} rps", RATE * class.demand.get(&group)? / total);
         let permitted = if class.permitted.is_empty() { json!(["anywhere"]) } else { json!(class.permitted) };
         Some(json!({"name": class.name, "permitted": permitted, "priority": class.priority,
-            "match": {"header": {"name": CLASS_HEADER, "value": class.name}}, "clientCanSet": false,
+            "match": {"header": {"name": CLASS_HEADER, "value": class.name}}, "clientCanSet": true,
             "demand": {&group: demand}, "providerShareMax": "100 %", "migrationCost": "$0"}))
     });
     let mut service = json!({

@@ -167,7 +167,7 @@ fn service(kind: FleetKind) -> Value {
         "name": CLASS,
         "permitted": ["DE", "NL"],
         "match": {"header": {"name": CLASS_HEADER, "value": CLASS}},
-        "clientCanSet": false,
+        "clientCanSet": true,
         "demand": {"edge-de": format!("{RATE} rps")},
         "providerShareMax": share_max,
     });

@@ -453,6 +453,11 @@ fn proxy_settings_round_trip() {
     let (service, files) =
         (&mut fleet.services[0], KeyPairFiles { certificate_file: "/a".into(), key_file: "/b".into() });
     service.listener.settings.trusted_hops = Some(TrustedHops::default());
+    service.listener.settings.clients_set_class = true;
+    service.listener.settings.keeps_paths = true;
+    service.check.options.port = Some(9_000);
+    service.check.options.headers = vec![tidegate_domain::Header { name: "a".into(), value: "b".into() }];
+    service.check.options.expected_statuses = vec![200, 302];
     service.listener.settings.tls = Some(ListenerTls { certificates: vec![files.clone()], ..Default::default() });
     service.routes.push(Route {
         options: RouteOptions { redirect: Some(Default::default()), ..Default::default() },
