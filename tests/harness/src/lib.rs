@@ -8,7 +8,7 @@
 //!
 //! The modules form layers, and none imports from a later one:
 //!
-//! 1. Hosts and formats: `network`, `process`, `etcd`, `testbed`, `tls`, `raw` and `schema`.
+//! 1. Hosts and formats: `network`, `process`, `etcd`, `seaweedfs`, `testbed`, `tls`, `raw` and `schema`.
 //! 2. The parts of a fleet: `backend`, `load`, `topology`, `fleet_builder`, `fleet_dir`, `programs` and `kubernetes`.
 //! 3. Running fleets: `databases`, `deployment` and `large_fleet`.
 //! 4. The steps of `scenarios`, the `runner` that executes them, and the `summary` of their records.
@@ -56,6 +56,7 @@ pub mod runner;
 pub mod scenarios;
 mod schedule;
 pub mod schema;
+pub mod seaweedfs;
 pub mod server_api;
 mod skip;
 mod starvation;

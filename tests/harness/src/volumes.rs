@@ -262,13 +262,13 @@ impl Setup {
 /// The reason why this machine cannot run the volume scenarios, if there is one.
 #[must_use]
 pub fn unsupported() -> Option<String> {
-    real_node::unsupported().or_else(|| s3::program().err().map(|error| error.to_string()))
+    real_node::unsupported().or_else(|| crate::seaweedfs::program().err().map(|error| error.to_string()))
 }
 
 /// Whether the programs that the volume scenarios need are installed.
 #[must_use]
 pub fn is_installed() -> bool {
-    real_node::is_installed() && s3::program().is_ok()
+    real_node::is_installed() && crate::seaweedfs::program().is_ok()
 }
 
 /// Runs `wanted`, and fails if this machine cannot. With `untimed`, a missed time target is only printed.

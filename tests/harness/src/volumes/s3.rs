@@ -2,20 +2,15 @@
 //! network, and needs no credentials.
 
 use crate::kubernetes::Host;
-use crate::paths::{Paths, tools};
-use crate::process::{Process, ProcessSpec};
-use anyhow::{Context, Result, bail};
+use crate::paths::Paths;
+use crate::process::Process;
+use crate::seaweedfs;
+use anyhow::{Result, bail};
 use bytes::Bytes;
 use http::Method;
 use std::path::PathBuf;
 use std::time::Duration;
 
-const FLAGS: &str = "server -ip=127.0.0.1 -master.telemetry=false -master.raftHashicorp -master.electionTimeout=500ms \
-    -master.volumeSizeLimitMB=256 -volume.max=100 -volume.minFreeSpace=100MiB -s3 -s3.port.iceberg=0 -s3.iam=false";
-
-/// The server's parts call each other through sockets with fixed names in /tmp, so two servers on one machine would
-/// write into each other's volumes. The program is run from its directory, which may be below /tmp.
-const WITH_OWN_TMP: &str = r#"cd "${0%/*}" && mount -t tmpfs none /tmp && exec ./weed "$@""#;
 /// Kopia insists on signing its requests, which the server accepts only from an identity that it knows.
 const IDENTITIES: &str = r#"{"identities": [
     {"name": "anonymous", "actions": ["Admin"]},
@@ -23,11 +18,6 @@ const IDENTITIES: &str = r#"{"identities": [
 ]}"#;
 /// A credentials file for the identity `test`.
 pub(super) const AWS_CREDENTIALS: &str = "[default]\naws_access_key_id=test\naws_secret_access_key=test\n";
-
-pub(super) fn program() -> Result<PathBuf> {
-    let path = Some(tools().join("seaweedfs/bin/weed")).filter(|path| path.is_file());
-    path.context("SeaweedFS is missing: run `cargo xtask setup`")
-}
 
 /// A running server. Dropping it kills it and removes its data.
 #[derive(Debug)]
@@ -44,15 +34,12 @@ impl S3Server {
         std::fs::create_dir_all(&dir)?;
         std::fs::write(dir.join("identities.json"), IDENTITIES)?;
         let at = dir.display();
-        let own = format!(
-            "-dir={at} -s3.ip.bind={} -s3.config={at}/identities.json \
-             -s3.localSocket={at}/s3.sock -filer.localSocket={at}/f.sock",
+        let flags = format!(
+            "-ip=127.0.0.1 -dir={at} -s3 -s3.port.iceberg=0 -s3.iam=false -s3.ip.bind={} \
+             -s3.config={at}/identities.json -s3.localSocket={at}/s3.sock -filer.localSocket={at}/f.sock",
             host.ip
         );
-        let program = program()?.display().to_string();
-        let prefix = ["--mount", "sh", "-c", WITH_OWN_TMP, &program];
-        let args = prefix.into_iter().chain(FLAGS.split(' ')).chain(own.split(' ')).map(str::to_owned).collect();
-        let spec: ProcessSpec = paths.process("s3", &host.site, "unshare".into(), args);
+        let spec = seaweedfs::server(paths, "s3", &host.site, &flags)?;
         let process = spec.start(&host.network, &host.slot)?;
         let this = Self { url: format!("http://{}:8333", host.ip), dir, _process: process, host };
         for name in buckets {
@@ -75,7 +62,8 @@ impl S3Server {
         let mut command = tokio::process::Command::new(&prefix[0]);
         command.args(&prefix[1..]).args(["sh", "-c", r#"echo "$1" | "$0" shell -master=127.0.0.1:9333"#]);
         // The shell keeps a history file in the temporary directory.
-        let printed = crate::process::output(command.arg(program()?).arg(script).env("TMPDIR", &self.dir)).await?;
+        let printed =
+            crate::process::output(command.arg(seaweedfs::program()?).arg(script).env("TMPDIR", &self.dir)).await?;
         Ok(printed.contains("changing bucket"))
     }
 }
