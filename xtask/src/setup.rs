@@ -71,6 +71,12 @@ const NEEDS: &[Prerequisite] = &[
     },
     Prerequisite { name: "curl", probe: &["curl", "--version"], package: "curl", why: "a test runs the tutorial" },
     Prerequisite {
+        name: "git",
+        probe: &["git", "--version"],
+        package: "git",
+        why: "a test pushes through the proxies",
+    },
+    Prerequisite {
         name: "strace",
         probe: &["strace", "-V"],
         package: "strace",
@@ -107,9 +113,10 @@ pub(crate) const PUBLIC_CAS: &str = "/usr/share/ca-certificates/mozilla";
 /// The system Python, which the PostgreSQL user can also run.
 const PYTHON: &str = "/usr/bin/python3";
 /// Python packages for tests, each with its purpose. `xtask/NAME-requirements.txt` pins their versions.
-const PYTHON_PACKAGES: [(&str, &str); 2] = [
+const PYTHON_PACKAGES: [(&str, &str); 3] = [
     ("patroni", "tests promote its standby clusters, and `bench promotion` compares with it"),
     ("grpcio", "tests use it as a gRPC client without a proxy"),
+    ("ruff", "lints the Python code of the tests"),
 ];
 
 const ENVOY_VERSION: &str = "1.40.2";
@@ -126,7 +133,8 @@ pub(crate) enum Purpose {
 }
 
 /// Debian packages that only tests use.
-const TESTS_ONLY: &[&str] = &["faketime", "openssl", "strace", "curl", "chromium", "dpkg-dev", "ca-certificates"];
+const TESTS_ONLY: &[&str] =
+    &["faketime", "openssl", "strace", "curl", "git", "chromium", "dpkg-dev", "ca-certificates"];
 const RUNTIME_PACKAGES: [&str; 4] = ["containerd", "runc", "busybox-static", "containernetworking-plugins"];
 
 /// Installs whatever is missing for `purpose`. With `dry_run`, only prints it.
@@ -145,7 +153,8 @@ pub(crate) fn setup(purpose: Purpose, dry_run: bool) -> Result<()> {
     if tests {
         servers::PROMETHEUS.ensure(dry_run)?;
         servers::haproxy(dry_run)?;
-        PYTHON_PACKAGES.iter().try_for_each(|(name, why)| python_package(name, why, dry_run))?;
+        PYTHON_PACKAGES.iter().try_for_each(|(name, why)| python_package(PYTHON, name, why, dry_run))?;
+        web_apps(dry_run)?;
         container_runtime(dry_run);
         conda::HELM.ensure(dry_run)?;
         conda::POSTGRESQL.ensure(dry_run)?;
@@ -160,6 +169,7 @@ pub(crate) fn setup(purpose: Purpose, dry_run: bool) -> Result<()> {
     if purpose == Purpose::SlowSuites {
         conda::MYSQL_OLDEST.ensure(dry_run)?;
         conda::TRAEFIK.ensure(dry_run)?;
+        real_apps(dry_run)?;
         dns::unpack(dns::FOR_SLOW_SUITE, dry_run);
     }
     eprintln!("setup: {}", if dry_run { "checked; nothing was installed" } else { "everything is installed" });
@@ -219,6 +229,23 @@ fn npm_packages(dir: &str, why: &str, dry_run: bool) -> Result<()> {
     Ok(fs::write(marker, wanted)?)
 }
 
+/// Installs the part of [`real_apps`] that the default tier uses.
+fn web_apps(dry_run: bool) -> Result<()> {
+    conda::PYTHON_FOR_APPS.ensure(dry_run)?;
+    python_package(&python_for_apps(), "web-apps", "tests put Django and socket.io behind the proxies", dry_run)
+}
+
+/// Installs the Python and the packages of the suite `real-apps`.
+pub(crate) fn real_apps(dry_run: bool) -> Result<()> {
+    web_apps(dry_run)?;
+    python_package(&python_for_apps(), "real-apps", "slow tests add boto3, gRPC and server-sent events", dry_run)
+}
+
+/// Django needs a newer Python than Debian 12 has.
+fn python_for_apps() -> String {
+    tools().join("python/bin/python3").display().to_string()
+}
+
 pub(crate) fn mysql(dry_run: bool) -> Result<()> {
     conda::MYSQL.ensure(dry_run)
 }
@@ -274,8 +301,8 @@ fn ensure_pip() -> Result<()> {
     debian::install(&["python3-pip"])
 }
 
-/// Installs a Python package into its own directory, without touching system packages.
-fn python_package(name: &str, why: &str, dry_run: bool) -> Result<()> {
+/// Installs a package for the interpreter `python` into its own directory, without touching system packages.
+fn python_package(python: &str, name: &str, why: &str, dry_run: bool) -> Result<()> {
     let dir = tools().join(name);
     let requirements = format!("{}/{name}-requirements.txt", env!("CARGO_MANIFEST_DIR"));
     let wanted = fs::read_to_string(&requirements)?;
@@ -291,7 +318,7 @@ fn python_package(name: &str, why: &str, dry_run: bool) -> Result<()> {
         fs::remove_dir_all(&dir)?;
     }
     run(
-        PYTHON,
+        python,
         &["-m", "pip", "install", "--quiet", "--no-deps", "-r", &requirements, "--target", &dir.to_string_lossy()],
     )
     .with_context(|| format!("{name} could not be installed (is the Python package index reachable?)"))?;

@@ -82,6 +82,12 @@ pub(super) const NODE: Environment = Environment {
     version: "26.10.0",
     purpose: "builds, checks and tests the web console",
 };
+pub(super) const PYTHON_FOR_APPS: Environment = Environment {
+    name: "python",
+    packages: &["python"],
+    version: "3.15.1",
+    purpose: "runs the applications that tests put behind the proxies",
+};
 pub(super) const NEXTEST: Environment =
     Environment { name: "nextest", packages: &["cargo-nextest"], version: "0.9.132", purpose: "runs the tests" };
 pub(super) const DENY: Environment =
