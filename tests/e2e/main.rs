@@ -55,6 +55,7 @@ mod partitions;
 #[cfg(feature = "slow")]
 mod progress;
 mod readiness;
+mod real_apps;
 mod references;
 mod refusals;
 mod released;

@@ -6,12 +6,14 @@ mod cache;
 use crate::build::Compiler;
 use crate::run::target_dir;
 use crate::setup::{self, Purpose};
-use crate::shell::{root, run};
+use crate::shell::{root, run, tools};
 use crate::steps::{timed, together};
 use crate::{test, tidy};
 use anyhow::Result;
 use cache::Cache;
 use std::path::PathBuf;
+
+const PYTHON_SOURCES: &str = "tests/e2e/real_apps/python";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
@@ -39,7 +41,7 @@ fn run_steps(options: &Options) -> Result<()> {
     }
     let plan = test::Plan::new(&test::Options::default(), Compiler::Clippy)?;
     // The setup mostly waits for downloads.
-    let (build, ()) = together(|| timed("the build with Clippy", || plan.build.build()), set_up_and_check_console)?;
+    let (build, ()) = together(|| timed("the build with Clippy", || plan.build.build()), set_up_and_lint_scripts)?;
     if let Some(cache) = &cache
         && let Err(error) = timed("saving the cache", || cache.save(&build.third_party_files))
     {
@@ -48,7 +50,14 @@ fn run_steps(options: &Options) -> Result<()> {
     test::run_built(&plan)
 }
 
-fn set_up_and_check_console() -> Result<()> {
+fn set_up_and_lint_scripts() -> Result<()> {
     timed("setup, beside the build,", || setup::setup(Purpose::Tests, false))?;
+    timed("ruff, beside the build,", lint_python)?;
     timed("tsc and eslint, beside the build,", || run("npm", &["run", "--silent", "--prefix", "console", "check"]))
+}
+
+fn lint_python() -> Result<()> {
+    let ruff = tools().join("ruff/bin/ruff").display().to_string();
+    run(&ruff, &["check", "--no-cache", "--quiet", PYTHON_SOURCES])?;
+    run(&ruff, &["format", "--no-cache", "--quiet", "--check", PYTHON_SOURCES])
 }

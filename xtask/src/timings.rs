@@ -52,6 +52,12 @@ const TIMINGS: &[Timing] = &[
         row: "cloud-hung-in-canary.served_ms",
         test: "everyday::two_clouds_leave_a_cloud_that_hangs_during_a_canary",
     },
+    Timing { row: "worker-blocked.returned_ms", test: "real_apps::traffic_returns_after_the_only_worker_was_blocked" },
+    Timing { row: "cloud-hung.streams_closed_ms", test: "real_apps::edge_proxy_closes_silent_streams_of_a_hung_cloud" },
+    Timing {
+        row: "cloud-cut-off.streams_closed_ms",
+        test: "real_apps::both_proxies_close_silent_streams_of_a_cloud_that_drops_packets",
+    },
 ];
 
 pub(crate) fn bench(args: &[String]) -> Result<()> {
@@ -61,6 +67,7 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
         _ => bail!("`cargo xtask bench timings` takes --json FILE and nothing else"),
     };
     let targets = read_targets()?;
+    crate::setup::real_apps(false)?;
     crate::run::cargo("build", &["--bins"])?;
     let load = crate::prober::load()?;
     let mut rows = Vec::new();

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 /// Modules whose tests start only a server, probers, proxies and the CLI.
 const BASIC_MODULES: &str = "access backup clocks cost dataplane detection disk edge etcd etcd_faults global kills \
-    metrics multi_server outlier paging partitions progress refusals reloads residency restart rollout scale \
-    signed_reports start store_outage tls two_clouds";
+    metrics multi_server outlier paging partitions progress real_apps refusals reloads residency restart rollout \
+    scale signed_reports start store_outage tls two_clouds";
 /// Modules that also start these programs. A module that is in neither list gets every program.
 const FURTHER_PROGRAMS: &[(&str, &[&str])] = &[
     ("batch", &["cluster-agent", STAGE]),

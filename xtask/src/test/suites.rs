@@ -55,6 +55,13 @@ const SUITES: &[Suite] = &[
         also_by_default: &["everyday::two_clouds_leave_a_region_that_fails_its_writes"],
     },
     Suite {
+        name: "real-apps",
+        about: "Django, socket.io, git, S3, gRPC and event streams work with the default settings",
+        packages: &[END_TO_END],
+        modules: &["real_apps"],
+        also_by_default: &["real_apps::slow_pages_an_error_and_a_websocket_stay_in_their_cloud"],
+    },
+    Suite {
         name: "stores",
         about: "etcd, Consul and the embedded store under faults",
         packages: &[END_TO_END],

@@ -1,0 +1,1 @@
+"""Small applications on unmodified frameworks and servers. None knows about Tidegate."""
