@@ -21,8 +21,6 @@ use tidegate_xds::TypeUrl;
 use tidegate_xds::client::{AdsClientState, NodeIdentity};
 
 const GROUP: &str = "edge-de";
-/// The time of every pick.
-const NOW_MS: u64 = 0;
 
 /// The first byte selects the input type: 0 cluster, 1 assignment, 2 listener, 3 routes, 4 server response, 5 last
 /// known good file, 6 that file's body.
@@ -89,7 +87,7 @@ fn picks_are_permitted(name: &str, permitted: Option<BTreeSet<String>>, assignme
     let _ = cluster.wanted_bps();
     let mut tried = TriedUpstreams::default();
     for _ in 0..8 {
-        let Ok((locality_index, host)) = cluster.pick(&tried, NOW_MS) else { continue };
+        let Ok((locality_index, host)) = cluster.pick(&tried) else { continue };
         let locality = &cluster.localities[locality_index];
         assert!(spec.permits(&locality.jurisdiction), "{} in {}", host.address, locality.jurisdiction);
         let is_picked_locality =
@@ -173,7 +171,7 @@ fn restored(saved: &SavedState) -> bool {
     let table = shared.table.load();
     for slot in table.clusters.values() {
         let cluster = slot.load();
-        if let Ok((locality_index, _)) = cluster.pick(&TriedUpstreams::default(), NOW_MS) {
+        if let Ok((locality_index, _)) = cluster.pick(&TriedUpstreams::default()) {
             assert!(cluster.spec.permits(&cluster.localities[locality_index].jurisdiction));
         }
     }

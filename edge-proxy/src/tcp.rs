@@ -54,7 +54,7 @@ async fn open(
     let mut tried = TriedUpstreams::default();
     for _ in 0..tcp.attempts {
         let cluster = latest_cluster()?;
-        let (locality, host) = cluster.pick(&tried, shared.now_ms()).map_err(|error| match error {
+        let (locality, host) = cluster.pick(&tried).map_err(|error| match error {
             PickError::Empty => "no-place",
             PickError::Full => "overflow",
         })?;

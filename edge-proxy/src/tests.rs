@@ -45,7 +45,7 @@ fn build_from(permitted: &[&str], assignment: &impl Message) -> Cluster {
 fn count(cluster: &Cluster, n: usize) -> BTreeMap<String, usize> {
     let mut got = BTreeMap::new();
     for _ in 0..n {
-        let (locality, _) = cluster.pick(&TriedUpstreams::default(), 0).unwrap();
+        let (locality, _) = cluster.pick(&TriedUpstreams::default()).unwrap();
         *got.entry(cluster.localities[locality].region.to_string()).or_default() += 1;
     }
     got
@@ -208,7 +208,7 @@ fn idle_host_that_keeps_answering_500_gets_only_an_even_share() {
     hosts[0].enter();
     let picks_after = |outcome, times| {
         (0..times).for_each(|_| assert!(!hosts[1].record(outcome, &rules, 1)));
-        let picked = (0..2_000).map(|_| cluster.pick(&TriedUpstreams::default(), 0).unwrap().1);
+        let picked = (0..2_000).map(|_| cluster.pick(&TriedUpstreams::default()).unwrap().1);
         picked.filter(|host| host.address == hosts[1].address).count()
     };
     assert_eq!(picks_after(Outcome::ServerError, 4), 2_000, "a broken page causes a few errors anywhere");
@@ -222,11 +222,11 @@ fn waiting_for_the_last_host(response_ms: u64, standby: &[SocketAddr]) -> Cluste
     let main = xds::at("aws/eu-central-1", "DE", 10_000, &[address(10), address(11), address(12)]);
     let ring = xds::TestLocality { priority: 1, ..xds::at("azure/westeurope", "NL", 10_000, standby) };
     let cluster = build(&["DE", "NL"], &[main, ring]);
-    let silence = &cluster.localities[0].silence;
-    (0..100).for_each(|_| silence.answered(0, response_ms));
+    let hang = &cluster.localities[0].hang;
+    (0..100).for_each(|_| hang.answered(0, response_ms));
     eject(&cluster, |port| port == 10 || port == 11);
     for _ in 0..3 {
-        silence.begin(1);
+        hang.begin(1);
         cluster.localities[0].hosts[2].enter();
     }
     cluster
@@ -264,10 +264,10 @@ fn ejections_last_if_the_service_is_usually_slow_or_has_a_standby() {
 #[test]
 fn pick_fails_when_no_endpoint_is_permitted() {
     let cluster = build(&["DE"], &[xds::at("gcp/europe-west1", "BE", 10_000, &[address(1)])]);
-    assert_eq!(cluster.pick(&TriedUpstreams::default(), 0).unwrap_err(), PickError::Empty);
+    assert_eq!(cluster.pick(&TriedUpstreams::default()).unwrap_err(), PickError::Empty);
     assert_eq!(cluster.forbidden, 1);
     let nowhere = build(&["DE"], &[xds::at("gcp/europe-west1", "", 10_000, &[address(1)])]);
-    let error = nowhere.pick(&TriedUpstreams::default(), 0).unwrap_err();
+    let error = nowhere.pick(&TriedUpstreams::default()).unwrap_err();
     assert_eq!(error, PickError::Empty, "an endpoint without a jurisdiction is not permitted");
 }
 
@@ -281,11 +281,11 @@ fn draining_endpoints_are_counted_but_never_picked() {
     eject(&cluster, |port| port == 1);
     let tried = TriedUpstreams { hosts: vec![address(1)], ..TriedUpstreams::default() };
     for tried in [TriedUpstreams::default(), tried] {
-        let (_, host) = cluster.pick(&tried, 0).unwrap();
+        let (_, host) = cluster.pick(&tried).unwrap();
         assert_eq!(host.address.port(), 1, "fail-open never picks a draining endpoint");
     }
     let alone = build(&["NL"], &all[1..]);
-    assert_eq!(alone.pick(&TriedUpstreams::default(), 0).map(drop), Err(PickError::Empty));
+    assert_eq!(alone.pick(&TriedUpstreams::default()).map(drop), Err(PickError::Empty));
     // Other health statuses are still rejected, since partial support would mislead.
     mixed.endpoints[0].lb_endpoints[0].health_status = 2;
     assert!(model::assignment(EU, &mixed.encode_to_vec()).unwrap_err().to_string().contains("has a health status"));
@@ -297,7 +297,7 @@ fn hosts_are_picked_by_their_weights() {
     weighted.endpoints[0].lb_endpoints[1].load_balancing_weight.get_or_insert_default().value = 9;
     let cluster = build_from(&["DE"], &weighted);
     let light =
-        || (0..10_000).filter(|_| cluster.pick(&TriedUpstreams::default(), 0).unwrap().1.address.port() == 1).count();
+        || (0..10_000).filter(|_| cluster.pick(&TriedUpstreams::default()).unwrap().1.address.port() == 1).count();
     assert!((700..1_300).contains(&light()), "ten standard deviations");
     eject(&cluster, |port| port == 2);
     assert_eq!(light(), 10_000);
@@ -335,7 +335,7 @@ fn ever_picked(cluster: &Cluster, ejections: &[bool]) -> BTreeSet<u16> {
         for _ in 0..20 {
             let mut tried = TriedUpstreams::default();
             for _ in 0..6 {
-                let Ok((locality, host)) = cluster.pick(&tried, 0) else { break };
+                let Ok((locality, host)) = cluster.pick(&tried) else { break };
                 picked.insert(host.address.port());
                 tried.hosts.push(host.address);
                 tried.providers.push(Arc::clone(&cluster.localities[locality].provider));
@@ -382,13 +382,13 @@ fn retry_prefers_another_provider_then_another_endpoint_then_any() {
     let cluster = build(&["DE", "NL"], &localities);
     for _ in 0..50 {
         let mut tried = TriedUpstreams { hosts: vec![address(1)], providers: vec!["aws".into()] };
-        let (_, host) = cluster.pick(&tried, 0).unwrap();
+        let (_, host) = cluster.pick(&tried).unwrap();
         assert_eq!(host.address, address(5), "another provider is preferred, even in a spill ring");
         tried.hosts.push(address(5));
         tried.providers.push("gcp".into());
-        assert!([address(2), address(3)].contains(&cluster.pick(&tried, 0).unwrap().1.address), "another endpoint");
+        assert!([address(2), address(3)].contains(&cluster.pick(&tried).unwrap().1.address), "another endpoint");
         tried.hosts.extend([address(2), address(3)]);
-        assert!(cluster.pick(&tried, 0).is_ok(), "any");
+        assert!(cluster.pick(&tried).is_ok(), "any");
     }
 }
 
@@ -460,7 +460,7 @@ fn reweight_swaps_one_cluster_and_keeps_host_state() {
     assert!(!Arc::ptr_eq(&eu, &now));
     let known = &now.localities[0].hosts[0];
     assert!(known.is_ejected() && known.in_flight() == 1, "an ejected host stays ejected");
-    assert_eq!(now.pick(&TriedUpstreams::default(), 0).unwrap().1.address, address(2));
+    assert_eq!(now.pick(&TriedUpstreams::default()).unwrap().1.address, address(2));
 }
 
 #[test]
@@ -509,7 +509,7 @@ fn bad_resource_keeps_last_good_version_and_others_apply() {
     let error = apply(&mut state, &shared, TypeUrl::Eds, &[newer(US, &bad), newer(EU, &good)]).unwrap_err();
     assert!(error.to_string().contains("is in DE; class `payroll/us` is permitted in US only"), "{error}");
     assert!(Arc::ptr_eq(&us, &table.clusters[US].load_full()));
-    assert_eq!(table.clusters[EU].load().pick(&TriedUpstreams::default(), 0).unwrap().1.address, address(3));
+    assert_eq!(table.clusters[EU].load().pick(&TriedUpstreams::default()).unwrap().1.address, address(3));
     let versions =
         |known: &BTreeMap<TypeUrl, BTreeMap<String, String>>| [EU, US].map(|name| known[&TypeUrl::Eds][name].clone());
     assert_eq!([versions(&known), versions(&state.known())], [["1", "1"], ["2", "1"]]);
@@ -524,7 +524,7 @@ fn a_removed_assignment_or_route_that_is_still_wanted_is_kept() {
         state.commit(change, &shared);
     }
     assert!(state.is_complete());
-    assert!(shared.table.load().clusters[EU].load().pick(&TriedUpstreams::default(), 0).is_ok());
+    assert!(shared.table.load().clusters[EU].load().pick(&TriedUpstreams::default()).is_ok());
     let change = state.validate(TypeUrl::Cds, &[], &[US.to_owned()]);
     state.commit(change, &shared);
     assert!(!shared.table.load().clusters.contains_key(US));

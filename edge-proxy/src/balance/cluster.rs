@@ -6,7 +6,7 @@
 //! reason, ejections for error responses are short while the rest hang, and those of whole localities end together.
 
 use super::error_budget::ErrorRetryBudget;
-use super::silence::SilenceDetector;
+use super::hang::HangDetector;
 use super::{Host, Sequence, SharedHealth, affinity, random_below};
 use crate::load::LocalityCounters;
 use crate::metrics::{Metrics, RegionMeters};
@@ -41,7 +41,7 @@ pub(crate) struct BalancedLocality {
     pub(crate) draining: usize,
     pub(crate) load: Arc<LocalityCounters>,
     pub(crate) meters: Arc<RegionMeters>,
-    pub(crate) silence: Arc<SilenceDetector>,
+    pub(crate) hang: Arc<HangDetector>,
 }
 
 /// Cluster state that persists across assignments.
@@ -161,8 +161,8 @@ impl Cluster {
                 continue;
             }
             let region = locality.region.as_str();
-            let (load, silence, meters) = match old_localities.get(&(region, locality.zone.as_str())) {
-                Some(old) => (Arc::clone(&old.load), Arc::clone(&old.silence), Arc::clone(&old.meters)),
+            let (load, hang, meters) = match old_localities.get(&(region, locality.zone.as_str())) {
+                Some(old) => (Arc::clone(&old.load), Arc::clone(&old.hang), Arc::clone(&old.meters)),
                 None => (
                     metrics.loads.locality(&spec.name, region, &locality.zone),
                     health.site(spec.service(), region),
@@ -174,7 +174,7 @@ impl Cluster {
                 Arc::clone(known.entry((region, *address)).or_insert_with(create))
             };
             localities.push(BalancedLocality {
-                silence,
+                hang,
                 region: region.into(),
                 zone: locality.zone.clone(),
                 provider: locality.provider.as_str().into(),
@@ -278,7 +278,7 @@ impl Cluster {
     }
 
     /// Picks the locality and endpoint for the next attempt.
-    pub(crate) fn pick(&self, tried: &TriedUpstreams, now_ms: u64) -> Result<(usize, Arc<Host>), PickError> {
+    pub(crate) fn pick(&self, tried: &TriedUpstreams) -> Result<(usize, Arc<Host>), PickError> {
         let shares = self.shares.load();
         if shares.total == 0 {
             return Err(PickError::Empty);
@@ -287,16 +287,15 @@ impl Cluster {
             let position = self.runtime.picks.next_below(shares.total);
             let range = shares.ranges.partition_point(|(end, _)| *end <= position);
             let (_, locality) = shares.ranges[range.min(shares.ranges.len() - 1)];
-            let silent = self.localities[locality].silence.is_silent(now_ms);
-            if !silent && let Some(host) = self.pick_host(locality, &|h| shares.fail_open || !h.is_ejected()) {
+            if let Some(host) = self.pick_host(locality, &|h| shares.fail_open || !h.is_ejected()) {
                 return Ok((locality, host));
             }
         }
-        self.pick_fallback(tried, shares.fail_open, now_ms)
+        self.pick_fallback(tried, shares.fail_open)
     }
 
     /// The locality and endpoint for the first attempt of a session with this affinity `key`, if they can take it.
-    pub(crate) fn pick_for_session(&self, key: &[u8], now_ms: u64) -> Option<(usize, Arc<Host>)> {
+    pub(crate) fn pick_for_session(&self, key: &[u8]) -> Option<(usize, Arc<Host>)> {
         let shares = self.shares.load();
         // A locality's share is the width of its range, which starts where the previous one ends.
         let starts = [0].into_iter().chain(shares.ranges.iter().map(|(end, _)| *end));
@@ -307,9 +306,6 @@ impl Cluster {
             .map(|((end, at), start)| (*at, &*self.localities[*at].region, end - start));
         let at = affinity::preferred(key, regions)?;
         let locality = &self.localities[at];
-        if locality.silence.is_silent(now_ms) {
-            return None;
-        }
         let usable = locality.hosts.iter().enumerate().filter(|(_, host)| !host.is_ejected());
         let weight = |index: usize| locality.host_weights.get(index).map_or(1, |weight| u64::from(*weight));
         let candidates = usable.map(|(index, host)| (index, host.address.to_string(), weight(index)));
@@ -322,21 +318,12 @@ impl Cluster {
         self.hostnames.get(&host.address).map_or("", String::as_str)
     }
 
-    /// Prefers another provider, then another endpoint, then any. Within each, responsive localities come before silent
-    /// ones.
-    fn pick_fallback(
-        &self,
-        tried: &TriedUpstreams,
-        fail_open: bool,
-        now_ms: u64,
-    ) -> Result<(usize, Arc<Host>), PickError> {
+    /// Prefers another provider, then another endpoint, then any.
+    fn pick_fallback(&self, tried: &TriedUpstreams, fail_open: bool) -> Result<(usize, Arc<Host>), PickError> {
         let untried = |h: &Host| (fail_open || !h.is_ejected()) && !tried.hosts.contains(&h.address);
         let other_provider = |l: &BalancedLocality| !tried.providers.contains(&l.provider);
-        let responsive = |l: &BalancedLocality| !l.silence.is_silent(now_ms);
-        let steps: [PickFilter<'_>; 7] = [
-            (&|l| other_provider(l) && responsive(l), &untried),
+        let steps: [PickFilter<'_>; 5] = [
             (&other_provider, &untried),
-            (&responsive, &untried),
             (&|_| true, &untried),
             // The last steps also accept ejected hosts, the merely overloaded first, and then hosts that were tried.
             (&|_| true, &|h| !tried.hosts.contains(&h.address) && h.has_just_succeeded()),
@@ -461,7 +448,7 @@ impl Cluster {
         let all = self.localities.iter().flat_map(|locality| locality.hosts.iter().map(move |host| (locality, host)));
         let mut remaining = all.filter(|(_, host)| !host.is_ejected()).peekable();
         remaining.peek().is_some()
-            && remaining.all(|(locality, host)| host.in_flight() > 0 && locality.silence.has_hung(now_ms))
+            && remaining.all(|(locality, host)| host.in_flight() > 0 && locality.hang.has_hung(now_ms))
     }
 
     /// The number of endpoints that may be used.

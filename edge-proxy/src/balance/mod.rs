@@ -7,10 +7,10 @@ mod affinity;
 mod backends;
 mod cluster;
 mod error_budget;
+mod hang;
 mod host;
 mod sequence;
 mod shared_health;
-mod silence;
 
 pub(crate) use backends::pick_cluster;
 pub(crate) use cluster::{Cluster, ClusterRuntime, PickError, TriedUpstreams};

@@ -4,8 +4,8 @@
 //! to one class (its data or code) are counted separately; [`super::Host`] keeps both counts. Entries last only while a
 //! cluster uses them.
 
+use super::hang::HangDetector;
 use super::host::Health;
-use super::silence::SilenceDetector;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -24,7 +24,7 @@ struct KnownAddress {
 #[derive(Debug, Default)]
 pub(crate) struct SharedHealth {
     addresses: Mutex<BTreeMap<SocketAddr, KnownAddress>>,
-    sites: Mutex<BTreeMap<Site, Weak<SilenceDetector>>>,
+    sites: Mutex<BTreeMap<Site, Weak<HangDetector>>>,
 }
 
 impl SharedHealth {
@@ -44,7 +44,7 @@ impl SharedHealth {
         addresses.get(&address).map(|known| known.clusters.clone()).unwrap_or_default()
     }
 
-    pub(crate) fn site(&self, service: &str, region: &str) -> Arc<SilenceDetector> {
+    pub(crate) fn site(&self, service: &str, region: &str) -> Arc<HangDetector> {
         let mut sites = self.sites.lock().unwrap_or_else(PoisonError::into_inner);
         get_or_create(sites.entry((service.to_owned(), region.to_owned())).or_default())
     }

@@ -98,7 +98,7 @@ impl Attempt {
         cluster.localities[locality].meters.enter(stream);
         cluster.localities[locality].load.begin(&host.load);
         let began_ms = shared.now_ms();
-        cluster.localities[locality].silence.begin(began_ms);
+        cluster.localities[locality].hang.begin(began_ms);
         Self {
             cluster,
             locality,
@@ -135,7 +135,7 @@ impl Attempt {
     pub(crate) fn headers_received(&mut self, shared: &Shared) {
         if self.waiting {
             self.waiting = false;
-            let detector = &self.cluster.localities[self.locality].silence;
+            let detector = &self.cluster.localities[self.locality].hang;
             let now_ms = shared.now_ms();
             self.took_ms = match self.sent_ms {
                 Some(sent_ms) if shared.stall.counts(self.began_ms, now_ms) => Some(now_ms.saturating_sub(sent_ms)),
@@ -201,7 +201,7 @@ impl Drop for Attempt {
     fn drop(&mut self) {
         self.host.leave();
         if self.waiting {
-            self.cluster.localities[self.locality].silence.end();
+            self.cluster.localities[self.locality].hang.end();
         }
         self.meters().leave(self.stream);
         let result = self.result.load(Ordering::Relaxed);

@@ -139,12 +139,12 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         let shared = &self.client.shared;
         let is_first_attempt = self.tried.hosts.is_empty();
         let sticky = match &self.session_key {
-            Some(key) if is_first_attempt => cluster.pick_for_session(&key.value, shared.now_ms()),
+            Some(key) if is_first_attempt => cluster.pick_for_session(&key.value),
             Some(_) | None => None,
         };
         let picked = match sticky {
             Some(picked) => Ok(picked),
-            None => cluster.pick(&self.tried, shared.now_ms()),
+            None => cluster.pick(&self.tried),
         };
         let (locality, host) = picked.map_err(|error| match error {
             PickError::Empty => LocalReply::refusal(503, "no-place", "no permitted location can serve this class now"),

@@ -99,7 +99,7 @@ fn last_retry_prefers_an_overloaded_host_to_a_broken_one() {
     }
     record(&shared, EU, 20, Good, 1_010);
     let tried = TriedUpstreams { hosts: vec![address(21)], providers: vec!["azure".into()] };
-    let (_, host) = shared.cluster(EU).unwrap().pick(&tried, 1_020).unwrap();
+    let (_, host) = shared.cluster(EU).unwrap().pick(&tried).unwrap();
     assert_eq!(host.address, address(20));
 }
 

@@ -195,26 +195,21 @@ async fn request_timeout_applies_except_to_streams() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silent_locality_is_skipped_before_its_first_timeout() {
-    let (a, b, server, _state, edge) = two_providers(BackendBehavior::Answer).await;
-    let split = [aws(6_000, a.address), azure(4_000, b.address)];
-    server.set(EU, &xds::assignment(EU, &split, 0));
-    server.set("public", &xds::routes("public", &[EU], &[], xds::RouteTimeouts { per_try_ms: 1_000, ..xds::TIMES }));
-    server.publish_and_wait().await;
-    assert_gets(&edge, 30, 200).await;
-    a.set_behavior(BackendBehavior::Hang);
-    let before = a.count();
+async fn waiting_requests_send_nobody_to_another_region() {
+    let (serving, standby) = (Backend::start(BackendBehavior::Hang).await, Backend::healthy().await);
+    let ring = TestLocality { priority: 1, ..azure(10_000, standby.address) };
+    let times = xds::RouteTimeouts { timeout_ms: 600_000, per_try_ms: 0, retries: 2 };
+    let server = Server::with_timeouts(&[aws(10_000, serving.address), ring], times).await;
+    let (_state, edge) = fresh_edge(&server).await;
     let to = public(&edge);
-    let mut every = tokio::time::interval(Duration::from_millis(5));
-    let mut requests = tokio::task::JoinSet::new();
-    for _ in 0..180 {
-        every.tick().await;
-        requests.spawn(async move { get(to, "/x", &[CLAIM]).await.status });
+    let mut slow_pages = tokio::task::JoinSet::new();
+    for _ in 0..3 {
+        slow_pages.spawn(get(to, "/report", &[CLAIM]));
     }
-    let statuses = requests.join_all().await;
-    assert!(statuses.iter().all(|s| *s == 200), "{statuses:?}");
-    // Its share is 108 of 180, all sent before the first one-second timeout.
-    let reached = a.count() - before;
-    println!("{reached} of 108 reached the silent locality");
-    assert!(reached <= 54, "{reached} of 108 were sent to the silent locality");
+    until("the slow pages have arrived", || async { serving.count() == 3 }).await;
+    // The region must have been silent for a while, which is no condition that could be awaited.
+    tokio::time::sleep(Duration::from_millis(1_200)).await;
+    serving.set_behavior(BackendBehavior::Answer);
+    assert_gets(&edge, 16, 200).await;
+    assert_eq!(standby.count(), 0);
 }

@@ -1,9 +1,7 @@
-//! Detects a locality that has stopped responding.
+//! Notices that a locality has stopped responding, so that ejected endpoints elsewhere can return early.
 //!
-//! A silent locality (dropped packets, stopped processes) fails a request only at its timeout, and until then new
-//! requests keep going there. So if several requests are waiting and none has had a response for much longer than the
-//! baseline, the locality is skipped while another permitted one is responsive. Nothing is counted against its
-//! endpoints, and the first response clears the condition. One slow request is not enough.
+//! This never takes a request away from a locality. A few slow pages look just like a hang, and a trip to another region
+//! can cost a user's session.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
@@ -11,12 +9,10 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 const WAITING_MIN: u32 = 3;
 /// Silence threshold, as a multiple of the baseline response time.
 const BASELINE_MULTIPLE: u64 = 8;
-const SILENCE_MS_MIN: u64 = 100;
-const SILENCE_MS_MAX: u64 = 1_000;
 const HUNG_MS_MIN: u64 = 500;
 
 #[derive(Debug, Default)]
-pub(crate) struct SilenceDetector {
+pub(crate) struct HangDetector {
     waiting: AtomicU32,
     /// When the silence began: at the last response, or when a request found no other one waiting.
     progress_ms: AtomicU64,
@@ -24,14 +20,14 @@ pub(crate) struct SilenceDetector {
     baseline_us: AtomicU64,
 }
 
-impl SilenceDetector {
+impl HangDetector {
     pub(crate) fn begin(&self, now_ms: u64) {
         if self.waiting.fetch_add(1, Ordering::Relaxed) == 0 {
             self.progress_ms.store(now_ms, Ordering::Relaxed);
         }
     }
 
-    /// Records that response headers arrived. [`SilenceDetector::end`] must follow.
+    /// Records that response headers arrived. [`HangDetector::end`] must follow.
     pub(crate) fn answered(&self, began_ms: u64, now_ms: u64) {
         self.progress_ms.store(now_ms, Ordering::Relaxed);
         let took = now_ms.saturating_sub(began_ms).saturating_mul(1_000);
@@ -45,21 +41,13 @@ impl SilenceDetector {
         self.waiting.fetch_sub(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_silent(&self, now_ms: u64) -> bool {
-        self.is_silent_within(SILENCE_MS_MIN, SILENCE_MS_MAX, now_ms)
-    }
-
-    /// Stricter than [`SilenceDetector::is_silent`], which is often true of a service that takes seconds to respond.
+    /// Whether several requests are waiting, and none has had a response for much longer than the baseline.
     pub(crate) fn has_hung(&self, now_ms: u64) -> bool {
-        self.is_silent_within(HUNG_MS_MIN, u64::MAX, now_ms)
-    }
-
-    fn is_silent_within(&self, threshold_ms_min: u64, threshold_ms_max: u64, now_ms: u64) -> bool {
         if self.waiting.load(Ordering::Relaxed) < WAITING_MIN {
             return false;
         }
         let baseline_ms = self.baseline_us.load(Ordering::Relaxed) / 1_000;
-        let limit = (baseline_ms * BASELINE_MULTIPLE).clamp(threshold_ms_min, threshold_ms_max);
+        let limit = (baseline_ms * BASELINE_MULTIPLE).max(HUNG_MS_MIN);
         now_ms.saturating_sub(self.progress_ms.load(Ordering::Relaxed)) > limit
     }
 }
@@ -69,31 +57,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_needs_several_waiting_requests_and_ends_on_a_response() {
-        let detector = SilenceDetector::default();
+    fn hang_needs_several_waiting_requests_and_ends_on_a_response() {
+        let detector = HangDetector::default();
         detector.begin(1_000);
         detector.begin(1_010);
-        assert!(!detector.is_silent(9_000), "two are too few");
+        assert!(!detector.has_hung(9_000), "two are too few");
         detector.begin(1_020);
-        assert!(!detector.is_silent(1_100));
-        assert!(detector.is_silent(1_101));
-        detector.answered(1_000, 1_200);
+        assert!(!detector.has_hung(1_500));
+        assert!(detector.has_hung(1_501));
+        detector.answered(1_000, 1_600);
         detector.end();
-        detector.begin(1_200);
-        assert!(!detector.is_silent(1_250));
-        assert!(detector.is_silent(1_301));
+        detector.begin(1_600);
+        assert!(!detector.has_hung(2_100));
+        assert!(detector.has_hung(2_101));
         (0..3).for_each(|_| detector.end());
-        assert!(!detector.is_silent(90_000), "no request is waiting");
+        assert!(!detector.has_hung(90_000), "no request is waiting");
     }
 
     #[test]
     fn slow_baseline_raises_the_silence_threshold() {
-        let detector = SilenceDetector::default();
+        let detector = HangDetector::default();
         for _ in 0..200 {
             detector.answered(0, 80);
         }
         (0..5).for_each(|_| detector.begin(10_000));
-        assert!(!detector.is_silent(10_550));
-        assert!(detector.is_silent(10_650));
+        assert!(!detector.has_hung(10_550));
+        assert!(detector.has_hung(10_650));
     }
 }
