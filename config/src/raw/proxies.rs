@@ -133,8 +133,8 @@ pub(crate) struct RouteSpec {
     pub(crate) per_try_timeout: Option<At<TimeoutText>>,
     /// Retries after the first attempt, for requests that are safe to repeat. Defaults to 2.
     pub(crate) retries: Option<At<u8>>,
-    /// The statuses after which a GET, HEAD or OPTIONS is retried, such as `[502, 503]`. Defaults to every 5xx. Failed
-    /// connections are retried even if the list is empty.
+    /// The statuses after which a GET, HEAD or OPTIONS is retried, such as `[503]`. Defaults to 502, 503 and 504.
+    /// Failed connections are retried even if the list is empty.
     pub(crate) retry_statuses: Option<Vec<At<u32>>>,
     /// The largest request body, up to 100 MB, that Envoy holds in memory so that it can try another endpoint after a
     /// failed connection. Defaults to 1 MiB. `edge-proxy` connects before it reads the body, and has no such limit.

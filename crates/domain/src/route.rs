@@ -51,7 +51,7 @@ pub struct RouteOptions {
     /// Responds with a redirect instead of forwarding.
     pub redirect: Option<Redirect>,
     pub max_body_bytes: Option<u32>,
-    /// If `None`, every 5xx response is retried.
+    /// If `None`, 502, 503 and 504 are retried.
     pub retry_statuses: Option<RetryStatuses>,
     /// The largest request body that Envoy holds for another attempt.
     pub retry_buffer_bytes: Option<u32>,

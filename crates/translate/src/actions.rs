@@ -1,6 +1,6 @@
 //! What happens to a request whose class is known: forwarding with its timeouts, retries and rewrites, or a redirect.
 //!
-//! GET, HEAD and OPTIONS are retried after any upstream failure. Other methods are retried only if no byte can have
+//! GET, HEAD and OPTIONS are retried after a reset, a per-try timeout, or a 502, 503 or 504. Other methods are retried only if no byte can have
 //! reached a backend: the connection failed or the stream was refused. Envoy's `reset-before-request` is not used,
 //! because the gain is less than the cost of one wrongly repeated request. These methods also have no per-try timeout:
 //! they cannot be repeated, so giving up early only loses them.
@@ -237,8 +237,8 @@ fn retry_policy(route: &FleetRoute, retries: Retries) -> RetryPolicy {
         config_type: Some(retry_priority::ConfigType::TypedConfig(any(&every_retry))),
     });
     let (retry_on, retriable_status_codes) = match (retries, &route.options.retry_statuses) {
-        // Includes 500: a gray location returns it for some requests while other locations do not.
-        (Retries::AnyFailure, None) => ("connect-failure,refused-stream,reset,5xx", Vec::new()),
+        // A 500 comes from a page that has done its work, and would do it again in every region.
+        (Retries::AnyFailure, None) => ("connect-failure,refused-stream,reset,gateway-error", Vec::new()),
         (Retries::AnyFailure, Some(statuses)) => {
             ("connect-failure,refused-stream,reset,retriable-status-codes", statuses.codes.clone())
         }

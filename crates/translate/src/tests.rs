@@ -151,7 +151,7 @@ fn routes_match_expected_summary() {
     assert_eq!(got.routes.len(), 1);
     let [shared, open] = got.routes[0].1.virtual_hosts.as_slice() else { panic!("expected two virtual hosts") };
     let safe = ":method~GET|HEAD|OPTIONS";
-    let any = "retry connect-failure,refused-stream,reset,5xxx2 per-try 250";
+    let any = "retry connect-failure,refused-stream,reset,gateway-errorx2 per-try 250";
     let unsent = "retry connect-failure,refused-streamx2 per-try 0";
     assert_eq!(shared.name, "payroll");
     assert_eq!(shared.domains, ["payroll.example"]);
