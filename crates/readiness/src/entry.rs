@@ -78,8 +78,9 @@ fn edge_problem(
                 return Some(ItemState::Failed { problem, fix: finding.remedy().to_owned() });
             }
             if finding != EntryFinding::Passed {
-                let reason =
-                    format!("it has not shown that it reaches {backends}; that takes edge-proxy or Envoy 1.40");
+                let reason = format!(
+                    "it has not shown that it reaches {backends}; that takes edge-proxy or Envoy 1.40 or later"
+                );
                 doubt.get_or_insert(ItemState::Unverified { reason });
             }
         }

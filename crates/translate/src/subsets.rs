@@ -3,11 +3,11 @@
 //! Envoy's panic mode does that, but it would also use the DRAINING hosts, which assignments list only for their load
 //! reports. So every other host has a label, and the cluster balances over that subset alone.
 //!
-//! A cluster like this serves nothing from hosts without the label, and `edge-proxy` rejects it. Only the versions of Envoy
-//! that are tested with it get it, as a variant of their own.
+//! A cluster like this serves nothing from hosts without the label, and `edge-proxy` rejects it. Envoy gets it from
+//! version 1.40 on, as a variant of its own.
 //!
-//! The label is `s` under `envoy.lb`, and panic mode ignores weights while it lasts. Such a cluster, which only Envoy
-//! 1.40 gets, takes its endpoints as `SERVICE/CLASS/+labelled`. The plain name is still served.
+//! The label is `s` under `envoy.lb`, and panic mode ignores weights while it lasts. Such a cluster takes its
+//! endpoints as `SERVICE/CLASS/+labelled`. The plain name is still served.
 
 use crate::values::{in_key_order, uint};
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
@@ -24,7 +24,8 @@ use tidegate_xds::server::ALTERNATE_ENDPOINTS_SUFFIX;
 
 /// Ends the name of a snapshot variant whose clusters use the subset. No group or sidecar can have this name.
 pub const VARIANT_SUFFIX: &str = "/+subsets";
-const TESTED_USER_AGENTS: [&str; 1] = ["envoy/1.40."];
+/// The major and minor number of the first Envoy that is tested with the subset.
+const FIRST_VERSION: [u32; 2] = [1, 40];
 const NAMESPACE: &str = "envoy.lb";
 /// It is short because every host has it.
 const SERVING: &str = "s";
@@ -37,7 +38,9 @@ pub(crate) const HOSTS_COMPARED: u32 = 5;
 /// Whether a subscriber gets clusters with the subset.
 #[must_use]
 pub fn is_supported_by(user_agent: &str) -> bool {
-    TESTED_USER_AGENTS.iter().any(|prefix| user_agent.starts_with(prefix))
+    let Some(version) = user_agent.strip_prefix("envoy/") else { return false };
+    let numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
+    numbers.ge(FIRST_VERSION)
 }
 
 /// The name of the variant that differs from `variant` at most by having no subsets.
@@ -85,4 +88,19 @@ pub(crate) fn cluster(mut cluster: Cluster) -> Option<Cluster> {
         locality_weight_aware: true
     }));
     Some(cluster)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_envoy_from_the_first_tested_version_gets_the_subset() {
+        for user_agent in ["envoy/1.40.0", "envoy/1.41.3", "envoy/1.100.0", "envoy/2.0.0"] {
+            assert!(is_supported_by(user_agent), "{user_agent}");
+        }
+        for user_agent in ["envoy/1.39.9", "envoy/1.5.0", "envoy", "envoy/dev", "tidegate-edge/1.40.0"] {
+            assert!(!is_supported_by(user_agent), "{user_agent}");
+        }
+    }
 }
