@@ -330,7 +330,7 @@ pub(crate) struct AffinitySpec {
 pub(crate) struct CircuitBreakerSpec {
     /// Requests in flight. Defaults to two seconds of the permitted regions' capacity, and at least 1,024.
     pub(crate) max_requests: Option<At<u32>>,
-    /// Open requests on routes with `timeout: none`, or TCP sessions. The default is at least 10,000.
+    /// WebSockets and open requests on routes with `timeout: none`, or TCP sessions. The default is at least 10,000.
     pub(crate) max_streams: Option<At<u32>>,
 }
 

@@ -20,7 +20,7 @@ pub struct UpstreamSettings {
     pub connect_timeout: Option<Millis>,
     /// Requests in flight per class and proxy, apart from streams.
     pub max_requests: Option<u32>,
-    /// Open requests on routes without a timeout, or TCP sessions, per class and proxy.
+    /// WebSockets and open requests on routes for streams, or TCP sessions, per class and proxy.
     pub max_streams: Option<u32>,
     /// Consecutive failures that eject an endpoint. 0 turns ejection off.
     pub eject_after: Option<u32>,

@@ -15,7 +15,7 @@ use envoy_types::pb::envoy::config::core::v3::{
     HeaderValueOption, RoutingPriority, header_value_option::HeaderAppendAction,
 };
 use envoy_types::pb::envoy::config::route::v3::{
-    QueryParameterMatcher, RedirectAction, RetryPolicy, Route, RouteAction, RouteMatch,
+    HeaderMatcher, QueryParameterMatcher, RedirectAction, RetryPolicy, Route, RouteAction, RouteMatch,
     query_parameter_matcher::QueryParameterMatchSpecifier,
     redirect_action::{PathRewriteSpecifier, RedirectResponseCode, SchemeRewriteSpecifier},
     retry_policy::{RetryBackOff, RetryHostPredicate, RetryPriority, retry_host_predicate, retry_priority},
@@ -85,11 +85,11 @@ fn query_matcher(QueryParam { name, value }: &QueryParam) -> QueryParameterMatch
 }
 
 /// The Envoy routes for one of the [`matches()`] of `route`, whose requests belong to `class`. An Envoy route has one
-/// retry policy for all methods, so forwarding takes two: one for the safe methods, and one for the rest.
+/// retry policy and one circuit breaker, so forwarding takes one for each [`RequestKind`].
 pub(crate) fn routes(fleet: &Fleet, class: ClassIx, route: &FleetRoute, name: &str, path: PathMatch) -> Vec<Route> {
     let PathMatch { matched, new_prefix } = path;
     let options = &route.options;
-    let mut common = message!(Route {
+    let common = message!(Route {
         metadata: tidegate([(metadata::CLASS, text(fleet.class_name(class)))]),
         request_headers_to_add: additions(&options.request_headers),
         request_headers_to_remove: options.request_headers.remove.clone(),
@@ -99,9 +99,6 @@ pub(crate) fn routes(fleet: &Fleet, class: ClassIx, route: &FleetRoute, name: &s
             .retry_buffer_bytes
             .map(|bytes| message!(UInt64Value { value: bytes.into() }))
     });
-    if let Some(bytes) = options.max_body_bytes {
-        body_limit::set(&mut common, bytes);
-    }
     if let Some(to) = &options.redirect {
         let action = Some(Action::Redirect(redirect(to, new_prefix)));
         let mark = if redirect_ports::keeps_port(route) { redirect_ports::MARK } else { "" };
@@ -113,25 +110,66 @@ pub(crate) fn routes(fleet: &Fleet, class: ClassIx, route: &FleetRoute, name: &s
         })];
     }
     let spec = &fleet.classes[class.at()];
-    let of_kind = |(kind, retries): (&str, Retries)| {
+    let of_kind = |kind: RequestKind| {
         let mut matched = matched.clone();
-        if retries == Retries::AnyFailure {
-            matched.headers.push(matchers::methods("GET|HEAD|OPTIONS"));
-        }
+        matched.headers.extend(kind.matchers());
         let action = message!(RouteAction {
             prefix_rewrite: new_prefix.clone().unwrap_or_default(),
-            ..forward(fleet, class, route, retries)
+            ..forward(fleet, class, route, kind)
         });
-        message!(Route {
-            name: format!("{name}.{kind}"),
+        let mut own = message!(Route {
+            name: format!("{name}.{}", kind.name()),
             r#match: Some(matched),
             // Envoy counts the route's requests in `vhost.HOST.route.PREFIX.upstream_rq_*`.
-            stat_prefix: format!("{}.{}.{kind}", fleet.services[spec.service.at()].name, spec.name),
+            stat_prefix: format!("{}.{}.{}", fleet.services[spec.service.at()].name, spec.name, kind.name()),
             action: Some(Action::Route(action)),
             ..common.clone()
-        })
+        });
+        // A handshake has no body. Envoy would take the WebSocket's data for one, and wait for its end.
+        if let Some(bytes) = options.max_body_bytes
+            && kind != RequestKind::WebSocket
+        {
+            body_limit::set(&mut own, bytes);
+        }
+        own
     };
-    [("safe", Retries::AnyFailure), ("other", Retries::NeverSent)].map(of_kind).into()
+    [RequestKind::WebSocket, RequestKind::Safe, RequestKind::Other].map(of_kind).into()
+}
+
+/// The requests of a route that are forwarded alike.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequestKind {
+    WebSocket,
+    /// GET, HEAD and OPTIONS.
+    Safe,
+    Other,
+}
+
+impl RequestKind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::WebSocket => "websocket",
+            Self::Safe => "safe",
+            Self::Other => "other",
+        }
+    }
+
+    pub(crate) fn matchers(self) -> Vec<HeaderMatcher> {
+        match self {
+            // Both proxies remove this header before routing, unless it is part of a WebSocket's handshake.
+            Self::WebSocket => vec![matchers::presence("upgrade", true), matchers::exact(":method", "GET")],
+            Self::Safe => vec![matchers::methods("GET|HEAD|OPTIONS")],
+            Self::Other => Vec::new(),
+        }
+    }
+
+    fn may_be_repeated(self) -> bool {
+        self != Self::Other
+    }
+}
+
+pub(crate) fn websocket_upgrade() -> UpgradeConfig {
+    message!(UpgradeConfig { upgrade_type: "websocket".to_owned() })
 }
 
 fn additions(edits: &HeaderEdits) -> Vec<HeaderValueOption> {
@@ -160,13 +198,13 @@ pub(crate) fn redirect(to: &Redirect, new_prefix: Option<String>) -> RedirectAct
     })
 }
 
-fn forward(fleet: &Fleet, class: ClassIx, route: &FleetRoute, retries: Retries) -> RouteAction {
+fn forward(fleet: &Fleet, class: ClassIx, route: &FleetRoute, kind: RequestKind) -> RouteAction {
     let service = &fleet.services[fleet.classes[class.at()].service.at()];
     let UrlChange { hostname, path, prefix: _ } = route.options.rewrite.clone().unwrap_or_default();
     let whole_path = message!(RegexMatcher { regex: WHOLE_PATH.to_owned() });
-    let is_stream = route.timeout.0 == 0;
-    let websocket = message!(UpgradeConfig { upgrade_type: "websocket".to_owned() });
-    let policy = retry_policy(route, retries);
+    let is_websocket = kind == RequestKind::WebSocket;
+    let is_stream = is_websocket || route.timeout.0 == 0;
+    let policy = retry_policy(route, kind);
     // The policy also holds the per-try timeout, which applies without retries too.
     let needs_policy = route.retries > 0 || policy.per_try_timeout.is_some();
     message!(RouteAction {
@@ -180,9 +218,8 @@ fn forward(fleet: &Fleet, class: ClassIx, route: &FleetRoute, retries: Retries) 
         // the high one.
         priority: if is_stream { RoutingPriority::High } else { RoutingPriority::Default } as i32,
         retry_policy: needs_policy.then_some(policy),
-        // WebSockets are long-lived, so only a route without a timeout may open one. On other routes, and for other
-        // upgrade protocols, Envoy returns 403.
-        upgrade_configs: Vec::from_iter(is_stream.then_some(websocket)),
+        // Both proxies stop the route's timeouts once the handshake has succeeded.
+        upgrade_configs: Vec::from_iter(is_websocket.then(websocket_upgrade)),
         host_rewrite_specifier: hostname.map(HostRewriteSpecifier::HostRewriteLiteral),
         regex_rewrite: path
             .map(|substitution| message!(RegexMatchAndSubstitute { pattern: Some(whole_path), substitution })),
@@ -217,13 +254,7 @@ pub(crate) fn hash_policy(Affinity { name, cookie_lifetime }: &Affinity) -> Hash
     message!(HashPolicy { policy_specifier: Some(source), terminal: false })
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Retries {
-    AnyFailure,
-    NeverSent,
-}
-
-fn retry_policy(route: &FleetRoute, retries: Retries) -> RetryPolicy {
+fn retry_policy(route: &FleetRoute, kind: RequestKind) -> RetryPolicy {
     let predicate = message!(RetryHostPredicate {
         name: "envoy.retry_host_predicates.previous_hosts".to_owned(),
         config_type: Some(retry_host_predicate::ConfigType::TypedConfig(any(&message!(PreviousHostsPredicate {})))),
@@ -236,15 +267,13 @@ fn retry_policy(route: &FleetRoute, retries: Retries) -> RetryPolicy {
         name: "envoy.retry_priorities.previous_priorities".to_owned(),
         config_type: Some(retry_priority::ConfigType::TypedConfig(any(&every_retry))),
     });
-    let (retry_on, retriable_status_codes) = match (retries, &route.options.retry_statuses) {
+    let (retry_on, retriable_status_codes) = match &route.options.retry_statuses {
+        _ if !kind.may_be_repeated() => ("connect-failure,refused-stream", Vec::new()),
         // A 500 comes from a page that has done its work, and would do it again in every region.
-        (Retries::AnyFailure, None) => ("connect-failure,refused-stream,reset,gateway-error", Vec::new()),
-        (Retries::AnyFailure, Some(statuses)) => {
-            ("connect-failure,refused-stream,reset,retriable-status-codes", statuses.codes.clone())
-        }
-        (Retries::NeverSent, _) => ("connect-failure,refused-stream", Vec::new()),
+        None => ("connect-failure,refused-stream,reset,gateway-error", Vec::new()),
+        Some(statuses) => ("connect-failure,refused-stream,reset,retriable-status-codes", statuses.codes.clone()),
     };
-    let has_per_try_timeout = retries == Retries::AnyFailure && route.per_try_timeout.0 > 0;
+    let has_per_try_timeout = kind.may_be_repeated() && route.per_try_timeout.0 > 0;
     message!(RetryPolicy {
         retry_on: retry_on.to_owned(),
         num_retries: uint(u32::from(route.retries)),

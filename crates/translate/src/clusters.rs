@@ -213,7 +213,8 @@ fn balancing() -> CommonLbConfig {
 /// is enough to retry everything a dead provider fails. It counts concurrent retries, so it hardly limits those of quick
 /// errors. Envoy has no budget for them alone, and a lower one would also refuse the retries that hide a cloud's death.
 ///
-/// Routes without a timeout use the high priority, which has its own limits, so open streams cannot crowd out requests.
+/// WebSockets and routes with `timeout: none` use the high priority, which has its own limits, so that they cannot crowd
+/// out requests.
 fn breakers(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> CircuitBreakers {
     let spec = &fleet.classes[class.at()];
     let service = &fleet.services[spec.service.at()];
@@ -249,14 +250,11 @@ fn breakers(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> CircuitBreaker
     let requests = service.upstream.max_requests.map(u64::from);
     // TCP sessions always have the default priority.
     let default = if service.listener.settings.tcp { streams } else { requests.unwrap_or(by_capacity) };
-    let mut all = vec![thresholds(RoutingPriority::Default, default)];
+    let all = vec![thresholds(RoutingPriority::Default, default), thresholds(RoutingPriority::High, streams)];
     let host_connections_min = requests.unwrap_or(0).max(HOST_CONNECTIONS_MIN);
-    let mut host_connections = host_rps.saturating_mul(SECONDS_PER_REQUEST).max(host_connections_min);
-    if index.receives_streams(service) {
-        all.push(thresholds(RoutingPriority::High, streams));
-        // Envoy counts a host's connections across both priorities, and one host may hold every stream.
-        host_connections = host_connections.saturating_add(streams);
-    }
+    let host_requests = host_rps.saturating_mul(SECONDS_PER_REQUEST).max(host_connections_min);
+    // Envoy counts a host's connections across both priorities, and one host may hold every stream.
+    let host_connections = host_requests.saturating_add(streams);
     // Connections are the only limit that Envoy keeps per host.
     let per_host = message!(Thresholds { max_connections: limit(host_connections) });
     message!(CircuitBreakers { thresholds: all, per_host_thresholds: vec![per_host] })

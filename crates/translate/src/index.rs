@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use tidegate_domain::{EndpointIx, Fleet, Name, RegionIx, Service, ServiceIx};
+use tidegate_domain::{EndpointIx, Fleet, RegionIx, ServiceIx};
 
 #[derive(Debug)]
 pub(crate) struct FleetIndex {
@@ -12,8 +12,6 @@ pub(crate) struct FleetIndex {
     counts: Vec<BTreeMap<RegionIx, u64>>,
     /// The services with an endpoint that is a host name or a pool, and so has any number of addresses.
     with_unlisted_addresses: BTreeSet<ServiceIx>,
-    /// The services that a route without a timeout leads to.
-    stream_receivers: BTreeSet<Name>,
 }
 
 impl FleetIndex {
@@ -28,16 +26,7 @@ impl FleetIndex {
                 with_unlisted_addresses.insert(endpoint.service);
             }
         }
-        let mut stream_receivers = BTreeSet::new();
-        for source in &fleet.services {
-            for route in source.routes.iter().filter(|route| route.timeout.0 == 0) {
-                stream_receivers.extend(route.options.backend_names().cloned());
-                if route.options.backend_names().next().is_none() {
-                    stream_receivers.insert(source.name.clone());
-                }
-            }
-        }
-        Self { endpoints, counts, with_unlisted_addresses, stream_receivers }
+        Self { endpoints, counts, with_unlisted_addresses }
     }
 
     pub(crate) fn endpoints(&self, service: ServiceIx) -> &[EndpointIx] {
@@ -51,10 +40,5 @@ impl FleetIndex {
 
     pub(crate) fn may_have_several_hosts_in_a_region(&self, service: ServiceIx) -> bool {
         self.with_unlisted_addresses.contains(&service) || self.regions(service).any(|(_, count)| count > 1)
-    }
-
-    /// Whether a route without a timeout leads to `service`, from itself or from another service.
-    pub(crate) fn receives_streams(&self, service: &Service) -> bool {
-        self.stream_receivers.contains(&service.name)
     }
 }

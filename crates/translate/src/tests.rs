@@ -151,6 +151,8 @@ fn routes_match_expected_summary() {
     assert_eq!(got.routes.len(), 1);
     let [shared, open] = got.routes[0].1.virtual_hosts.as_slice() else { panic!("expected two virtual hosts") };
     let safe = ":method~GET|HEAD|OPTIONS";
+    let handshake = "has:upgrade :method=GET";
+    let in_eu = "x-residency=eu x-residency!*=us-ca";
     let any = "retry connect-failure,refused-stream,reset,gateway-errorx2 per-try 250";
     let unsent = "retry connect-failure,refused-streamx2 per-try 0";
     assert_eq!(shared.name, "payroll");
@@ -158,8 +160,10 @@ fn routes_match_expected_summary() {
     let expected = [
         "payroll/none!no-class: / has:x_residency -> 451".to_owned(),
         "payroll/selector!no-class: / connection*=x-residency -> 451".to_owned(),
+        format!("payroll/eu#0.websocket: /stream {in_eu} {handshake} -> cluster 0s idle-free"),
         format!("payroll/eu#0.safe: /stream x-residency=eu x-residency!*=us-ca {safe} -> cluster 0s idle-free"),
         "payroll/eu#0.other: /stream x-residency=eu x-residency!*=us-ca -> cluster 0s idle-free".to_owned(),
+        format!("payroll/eu#1.websocket: / {in_eu} {handshake} -> cluster 2s {any}"),
         format!("payroll/eu#1.safe: / x-residency=eu x-residency!*=us-ca {safe} -> cluster 2s {any}"),
         format!("payroll/eu#1.other: / x-residency=eu x-residency!*=us-ca -> cluster 2s {unsent}"),
         "payroll/us-ca!jurisdiction: / x-residency=us-ca x-residency!*=eu -> 451".to_owned(),
@@ -172,14 +176,16 @@ fn routes_match_expected_summary() {
     assert_eq!(open.domains, ["open.example"]);
     // A class header selects a stricter class than this host does, so it wins.
     let by_host = [
+        format!("payroll/open#0.websocket: /stream no:x-residency {handshake} -> cluster 0s idle-free"),
         format!("payroll/open#0.safe: /stream no:x-residency {safe} -> cluster 0s idle-free"),
         "payroll/open#0.other: /stream no:x-residency -> cluster 0s idle-free".to_owned(),
+        format!("payroll/open#1.websocket: / no:x-residency {handshake} -> cluster 2s {any}"),
         format!("payroll/open#1.safe: / no:x-residency {safe} -> cluster 2s {any}"),
         format!("payroll/open#1.other: / no:x-residency -> cluster 2s {unsent}"),
     ];
     assert_eq!(
         open.routes[loop_guards.len()..].iter().map(read_route).collect::<Vec<_>>(),
-        [&expected[..7], &by_host, &expected[7..]].concat()
+        [&expected[..9], &by_host, &expected[9..]].concat()
     );
 }
 
@@ -276,7 +282,7 @@ fn a_service_without_a_root_route_answers_404_inside_a_class() {
     fleet.services[0].routes.truncate(1);
     let got = translate_group(&fleet, &plan(&fleet), EDGE_DE);
     let routes: Vec<String> = got.routes[0].1.virtual_hosts[0].routes.iter().map(read_route).collect();
-    assert_eq!(routes[6], "payroll/eu#none!no-route: / x-residency=eu x-residency!*=us-ca -> 404");
+    assert_eq!(routes[7], "payroll/eu#none!no-route: / x-residency=eu x-residency!*=us-ca -> 404");
 }
 
 #[test]

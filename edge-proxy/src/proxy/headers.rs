@@ -72,6 +72,13 @@ pub(super) fn remove_forwarding(head: &mut RequestHeader, names: &[HeaderName]) 
     }
 }
 
+/// Removes an offer to upgrade that will be ignored, as Envoy does, so that no route takes the request for a WebSocket.
+pub(super) fn remove_other_upgrades(head: &mut RequestHeader) {
+    if head.headers.contains_key(header::UPGRADE) && !offers_websocket(head) {
+        head.remove_header(&header::UPGRADE);
+    }
+}
+
 /// Edits the session's request head and fills `added`, which together are what backends get. Returns whether the client
 /// waits for 100 Continue.
 pub(super) fn prepare_request(
@@ -91,7 +98,7 @@ pub(super) fn prepare_request(
     let head = session.req_header_mut();
     let is_websocket = offers_websocket(head);
     if is_websocket && (!route.websocket || has_body) {
-        return Err(LocalReply::refusal(403, "upgrade", "this path does not allow WebSockets"));
+        return Err(LocalReply::refusal(403, "upgrade", "a WebSocket starts with a GET that has no body"));
     }
     let expects_continue =
         has_body && head.version != Version::HTTP_10 && lists(&head.headers, &header::EXPECT, "100-continue");

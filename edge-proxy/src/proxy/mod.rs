@@ -181,6 +181,7 @@ impl Client {
         let settings = context.settings;
         headers::check_count(session)?;
         request::normalise(session, settings).inspect_err(|_| session.set_keepalive(None))?;
+        headers::remove_other_upgrades(session.req_header_mut());
         if !context.trusted {
             headers::remove_forwarding(session.req_header_mut(), &settings.forwarding_headers);
         }

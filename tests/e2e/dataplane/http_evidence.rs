@@ -127,8 +127,9 @@ fn web(target: &str, headers: &str) -> String {
 
 /// Must send the first requests of the class `web/eu`, because it compares totals.
 async fn latency_histogram(edge: SocketAddr, admin: SocketAddr) -> Result<()> {
-    // This route allows no WebSockets, so the request is not forwarded and must not be counted.
-    check(&send(edge, &web("/", "connection: upgrade\nupgrade: websocket")).await?, "403")?;
+    // Only a GET opens a WebSocket, so this request is not forwarded and must not be counted.
+    let handshake = web("/", "connection: upgrade\nupgrade: websocket").replace("GET", "POST");
+    check(&send(edge, &handshake).await?, "403")?;
     for target in ["/", "/", "/slow"] {
         check(&send(edge, &web(target, "accept: */*")).await?, "200").context(target)?;
     }
@@ -155,7 +156,7 @@ async fn headers(proxy: SocketAddr) -> Result<()> {
     for (headers, expected) in [
         ("connection: Upgrade\nupgrade: TLS/1.2", "200 seen-upgrade=-"),
         ("connection: Upgrade\nupgrade: web, websockets", "200 seen-upgrade=-"),
-        ("connection: Upgrade\nupgrade: TLS/1.2, WebSocket", "403"),
+        ("connection: Upgrade\nupgrade: TLS/1.2, WebSocket", "101"),
         (forwarding, "200 seen-forwarded=- seen-x-real-ip=- seen-x_real-ip=- seen-x-forwarded-host=-"),
         (fields(101).as_str(), "431"),
         (fields(300).as_str(), "431"),

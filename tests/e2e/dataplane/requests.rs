@@ -68,7 +68,8 @@ fn targets_and_headers() -> Vec<Case> {
         (shop("/", "x-forwarded-proto: https"), "200 seen-x-forwarded-proto=http"),
         (shop("/", "connection: keep-alive, x-hop\nx-hop: 1\nkeep-alive: 5"), "200 seen-x-hop=- seen-keep-alive=-"),
         (shop("/", "connection: upgrade, http2-settings\nupgrade: h2c\nhttp2-settings: AA"), "200 seen-upgrade=-"),
-        (shop("/", "connection: upgrade\nupgrade: websocket"), "403"),
+        (shop("/", "upgrade: websocket"), "200 seen-upgrade=-"),
+        (post("connection: upgrade\nupgrade: websocket", ""), "403"),
         (post("content-length: 3", "abc"), "200 length=3"),
         (post("transfer-encoding: chunked", "3\nabc\n0\n\n"), "200 length=3"),
         (post("transfer-encoding: chunked", "x\nabc\n0\n\n"), "400"),
@@ -97,7 +98,7 @@ pub(super) fn check(reply: &Reply, expected: &str) -> Result<()> {
     let reached_backend = reply.field("country") != "-";
     ensure!(
         reply.status.to_string() == status
-            && reached_backend == (status == "200")
+            && reached_backend == matches!(status, "101" | "200")
             && fields.all(|(name, value)| reply.field(name) == value),
         "expected {expected}, got {reply:?}"
     );

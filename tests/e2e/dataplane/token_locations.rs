@@ -102,14 +102,16 @@ const APP_CASES: &[Case] = &[
     ("/stream", "WEBSOCKET\ncookie: session=<de>\norigin: https://other.test/.pages.test", "403 -"),
     ("/stream", "WEBSOCKET\ncookie: session=<de>\norigin: null\norigin: https://page.test", "403 -"),
     ("/stream", "WEBSOCKET\ncookie: session=<de>", "403 -"),
-    ("/", "WEBSOCKET\nauthorization: Bearer <de>", "403 -"),
+    ("/", "WEBSOCKET\nauthorization: Bearer <de>", "101"),
+    ("/", "WEBSOCKET\nauthorization: Bearer a.b.c", "401 -"),
 ];
 
 const API_CASES: &[Case] = &[
     ("/stream", "WEBSOCKET\nauthorization: Bearer <de>", "101"),
     ("/stream", "WEBSOCKET\nauthorization: Bearer <other>", "451 -"),
     ("/stream", "WEBSOCKET\nauthorization: Bearer a.b.c", "401 -"),
-    ("/", "WEBSOCKET\nauthorization: Bearer <de>", "403 -"),
+    ("/", "WEBSOCKET\nauthorization: Bearer <de>", "101"),
+    ("/", "WEBSOCKET\nauthorization: Bearer a.b.c", "401 -"),
 ];
 
 /// The key, after one that must be skipped.

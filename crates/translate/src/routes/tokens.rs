@@ -1,6 +1,7 @@
 //! The routes that a service needs because of its tokens: provisional ones, and redirects that drop a token.
 
 use super::{Builder, Refusal, Reply, any_path};
+use crate::actions::RequestKind;
 use crate::frontends::Frontend;
 use crate::matchers::{self, metadata};
 use crate::selection::Conditions;
@@ -32,23 +33,22 @@ impl Builder<'_> {
     /// The routes that requests have until their token is verified. No request ends on one.
     ///
     /// Envoy selects a route before any filter runs. That route alone decides whether the request may be upgraded, and
-    /// which optional filters it passes, such as the body limit. Neither depends on the class, so these routes repeat
-    /// both for each of the service's routes.
+    /// which optional filters it passes, such as the body limit. Neither depends on the class. So one route allows
+    /// WebSockets, and the others repeat the filters of each of the service's routes.
     pub(super) fn provisional_routes(&self, conditions: &Conditions) -> Vec<Route> {
         let service = self.service();
         let Some(&any_class) = service.classes.first() else { return Vec::new() };
-        let cluster = self.any_cluster();
         // Released versions of `edge-proxy` would believe a client that names the filters itself. They never match
         // `:scheme`, which every request has on Envoy.
         let mut on_envoy = conditions.clone();
         on_envoy.headers.push(matchers::presence(":scheme", true));
-        let mut all = Vec::new();
+        let mut all = Vec::from_iter(self.provisional_websocket_route(&on_envoy));
         for (i, route) in service.routes.iter().enumerate() {
             let name = format!("{}/provisional#{i}", service.name);
             for path in actions::matches(route, &on_envoy) {
                 // The last of these is the one for all methods.
                 let last = actions::routes(self.fleet, any_class, route, &name, path).pop();
-                all.extend(last.map(|real| provisional(real, cluster.as_deref())));
+                all.extend(last.map(provisional));
             }
         }
         // The refusal that follows does as well as any routes at the end that allow and enable nothing.
@@ -56,6 +56,20 @@ impl Builder<'_> {
             |route: &Route| matches!(route.action, Some(Action::Route(_))) || !route.typed_per_filter_config.is_empty();
         all.truncate(all.iter().rposition(matters).map_or(0, |last| last + 1));
         all
+    }
+
+    fn provisional_websocket_route(&self, conditions: &Conditions) -> Option<Route> {
+        let mut matched = any_path(conditions);
+        matched.headers.extend(RequestKind::WebSocket.matchers());
+        let action = message!(RouteAction {
+            cluster_specifier: Some(ClusterSpecifier::Cluster(self.any_cluster()?)),
+            upgrade_configs: vec![actions::websocket_upgrade()]
+        });
+        Some(message!(Route {
+            name: format!("{}/provisional.websocket", self.service().name),
+            r#match: Some(matched),
+            action: Some(Action::Route(action))
+        }))
     }
 
     /// Only a route with a cluster can allow an upgrade, and `edge-proxy` is not ready until each such cluster exists.
@@ -68,16 +82,8 @@ impl Builder<'_> {
     }
 }
 
-fn provisional(real: Route, cluster: Option<&str>) -> Route {
-    let action = match (real.action, cluster) {
-        (Some(Action::Route(forward)), Some(cluster)) if !forward.upgrade_configs.is_empty() => {
-            Action::Route(message!(RouteAction {
-                cluster_specifier: Some(ClusterSpecifier::Cluster(cluster.to_owned())),
-                upgrade_configs: forward.upgrade_configs
-            }))
-        }
-        _ => Action::DirectResponse(message!(DirectResponseAction { status: 401 })),
-    };
+fn provisional(real: Route) -> Route {
+    let action = Action::DirectResponse(message!(DirectResponseAction { status: 401 }));
     message!(Route {
         name: real.name,
         r#match: real.r#match,

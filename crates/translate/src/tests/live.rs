@@ -171,12 +171,12 @@ fn a_running_envoy_follows_the_plan_and_its_spill_order() {
         let (head, body) = http_request(edge, method, "/", open).expect("an answer");
         assert!(head.starts_with("HTTP/1.1 200") && (body == "0" || body == "1"), "{head} {body}");
     }
-    // Envoy refuses protocol upgrades, except on the route without a timeout, where they reach the backend.
+    // A WebSocket's handshake reaches the backend on every route, but only as a GET.
     let upgrade = format!("{eu}connection: upgrade\r\nupgrade: websocket\r\n");
-    let (head, _) = http_request(edge, "GET", "/", &upgrade).expect("an answer");
-    assert!(head.starts_with("HTTP/1.1 403"), "{head}");
-    let (head, _) = http_request(edge, "GET", "/stream", &upgrade).expect("an answer");
-    assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+    for (method, path, status) in [("GET", "/", 200), ("GET", "/stream", 200), ("POST", "/", 403)] {
+        let (head, _) = http_request(edge, method, path, &upgrade).expect("an answer");
+        assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{method} {path}: {head}");
+    }
     let (head, _) = http_request(edge, "GET", "/", "host: payroll.example\r\nx-residency: us-ca\r\n").unwrap();
     assert!(head.starts_with("HTTP/1.1 451") && head.contains("x-tidegate-refusal: jurisdiction"), "{head}");
     let two_classes = "host: payroll.example\r\nx-residency: eu\r\nx-residency: us-ca\r\n";

@@ -139,7 +139,7 @@ impl Client {
 }
 
 fn add_body(case: &Case, request: &mut Request) {
-    if case.has(Feature::BodyLimit) {
+    if case.has(Feature::BodyLimit) && !case.has(Feature::WebSocket) {
         request.method = "POST";
         request.body = if case.has(Feature::BodyTooLarge) { "123456789" } else { "12345678" };
         let length = request.body.len().to_string();

@@ -135,7 +135,7 @@ impl Feature {
     pub(super) fn excluded(self) -> &'static [Self] {
         match self {
             // A handshake is a GET without a body, in HTTP/1.1 on both sides, and a backend must answer it.
-            WebSocket => &[Http2, Http2Backend, UnknownUpgrade, Preflight, BodyLimit, Redirect],
+            WebSocket => &[Http2, Http2Backend, UnknownUpgrade, Preflight, BodyTooLarge, Redirect],
             // HTTP/2 has no `Upgrade` header.
             UnknownUpgrade => &[Http2],
             // These apply only to a request that is forwarded.
@@ -173,7 +173,6 @@ impl Feature {
             CookieToken | QueryToken => &[(Section::Jwt, TOKEN_LOCATIONS)],
             Http2Backend => &[(Section::Upstream, "protocol: http2")],
             Affinity => &[(Section::Upstream, "sessionAffinity: { cookie: route }")],
-            WebSocket => &[(Section::Route, "timeout: none")],
             Cors => &[(Section::Route, CORS)],
             WeightedBackends => &[(Section::Route, "backendRefs: [{ name: NAME }, { name: NAME-canary }]")],
             QueryMatch => &[(Section::Route, "queryParams: [{ name: beta, value: 'on' }]")],
