@@ -64,6 +64,8 @@ pub mod metadata {
     pub const NAMESPACE: &str = "tidegate";
     /// On endpoints and their locality: the country, such as `DE`.
     pub const JURISDICTION: &str = "jurisdiction";
+    /// On localities: the endpoints, as `ip:port`, that are down and get no new requests. Absent if there are none.
+    pub const DOWN: &str = "down";
     /// On endpoints: `aws/us-east-1`.
     pub const REGION: &str = "region";
     /// On endpoints: `aws`.
@@ -160,7 +162,7 @@ pub mod secrets {
     }
 }
 
-/// TCP keepalive on both sides of a database session, the same for Envoy and the edge.
+/// TCP keepalive on both sides of a database session, and from Envoy to every endpoint.
 pub mod keepalive {
     /// Idle time before the first probe, and between probes, in seconds.
     pub const INTERVAL_SECONDS: u32 = 5;

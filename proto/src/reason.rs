@@ -13,5 +13,7 @@ pub const TIMEOUT: &str = "timeout";
 pub const IDLE_TIMEOUT: &str = "idle-timeout";
 /// The proxy ended it: for a shutdown, a changed listener, or a region that is no longer permitted.
 pub const DRAINED: &str = "drained";
+/// The proxy closed a silent stream, because its endpoint is down.
+pub const ENDPOINT_DOWN: &str = "endpoint-down";
 /// The request is not valid HTTP, or its headers exceed a limit.
 pub const MALFORMED: &str = "malformed";

@@ -35,7 +35,7 @@ use tidegate_store::Store;
 use tidegate_translate::addresses::{misplaced_pools, without_misplaced};
 use tidegate_translate::hosts::{hosts, known, unresolved_locations};
 use tidegate_translate::names::EndpointAddressIndex;
-use tidegate_translate::{CanaryPlan as CanaryOverride, ConnectTimeouts, Publisher, ResolvedHosts};
+use tidegate_translate::{CanaryPlan as CanaryOverride, ConnectTimeouts, DownEndpoints, Publisher, ResolvedHosts};
 use tidegate_xds::server::lrs::{self, LoadConfig};
 use tidegate_xds::server::{ChannelObserver, Engine, EngineConfig, Limits, PeerInfo, TokioClock};
 use tokio::sync::{mpsc, watch};
@@ -494,6 +494,7 @@ impl Loop {
             Some(model) => self.rediscover(model, publishes),
             None => false,
         };
+        let has_new_verdicts = model.as_ref().is_some_and(|model| self.update_down_endpoints(model));
         for effect in effects {
             self.run_effect(effect);
         }
@@ -501,7 +502,7 @@ impl Loop {
             self.withdraw_publication();
         }
         let has_new_keys = self.app.issuer_keys.has_changed();
-        if rerouted || has_new_timeouts || has_new_keys || (rediscovered && !publishes) {
+        if rerouted || has_new_timeouts || has_new_keys || ((rediscovered || has_new_verdicts) && !publishes) {
             self.publish();
         }
         if rediscovered {
@@ -524,6 +525,12 @@ impl Loop {
             self.run_effect(answer);
         }
         self.app.metrics.step_seconds.observe(started.elapsed().as_secs_f64());
+    }
+
+    /// Passes the endpoints that are down to the publisher. Returns whether they changed.
+    fn update_down_endpoints(&mut self, model: &Model) -> bool {
+        let is_unchanged = self.app.model.latest().is_some_and(|last| Arc::ptr_eq(&last.state, &model.state));
+        !is_unchanged && self.publisher.set_down_endpoints(DownEndpoints::of(&model.fleet, &model.state))
     }
 
     /// Passes discovered pod addresses to the publisher if they may have changed. Returns whether they did.

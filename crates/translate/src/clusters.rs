@@ -15,9 +15,9 @@ use crate::frontends::Profile;
 use crate::index::FleetIndex;
 use crate::names;
 use crate::tls::{self, SecretNames};
-use crate::values::{ads, any, list, millis, text, tidegate, uint};
+use crate::values::{ads, any, keepalive, list, millis, text, tidegate, uint};
 use envoy_types::pb::envoy::config::cluster::v3::{
-    CircuitBreakers, Cluster, OutlierDetection,
+    CircuitBreakers, Cluster, OutlierDetection, UpstreamConnectionOptions,
     circuit_breakers::{Thresholds, thresholds::RetryBudget},
     cluster::{
         ClusterDiscoveryType, CommonLbConfig, DiscoveryType, EdsClusterConfig, LbConfig, LbPolicy, RingHashLbConfig,
@@ -112,6 +112,8 @@ pub(crate) fn cluster(
         lb_policy: if sticky { LbPolicy::RingHash } else { LbPolicy::LeastRequest } as i32,
         lb_config: sticky.then_some(LbConfig::RingHashLbConfig(ring)),
         common_lb_config: Some(balancing()),
+        // Envoy ends no open stream for a verdict. These at least end those to a host that has vanished.
+        upstream_connection_options: Some(message!(UpstreamConnectionOptions { tcp_keepalive: keepalive() })),
         outlier_detection: ejection(&service.upstream),
         typed_extension_protocol_options: protocol_options(service),
         transport_socket_matches: file_check.collect(),

@@ -17,13 +17,12 @@
 //! | Filter chain changed or listener removed, with `--drain-time-s 1` | Closed |
 
 use crate::clusters::permitted;
-use crate::values::{address, ip, lb_endpoint, millis, text, tidegate, uint};
+use crate::values::{address, ip, keepalive, lb_endpoint, millis, text, tidegate, uint};
 use envoy_types::pb::envoy::config::cluster::v3::{
     CircuitBreakers, Cluster, OutlierDetection, UpstreamConnectionOptions,
     circuit_breakers::Thresholds,
     cluster::{ClusterDiscoveryType, CommonLbConfig, DiscoveryType, DnsLookupFamily},
 };
-use envoy_types::pb::envoy::config::core::v3::TcpKeepalive;
 use envoy_types::pb::envoy::config::endpoint::v3::{ClusterLoadAssignment, LocalityLbEndpoints};
 use envoy_types::pb::envoy::config::listener::v3::{FilterChain, Listener};
 use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpProxy, tcp_proxy::ClusterSpecifier};
@@ -159,12 +158,6 @@ pub(crate) fn resources(
         [Resource::from_message(&cluster.name, &cluster), Resource::from_message(&listener.name, &listener)]
     };
     routes.iter().filter_map(|route| route.translate(fleet, group)).flat_map(encode).collect()
-}
-
-fn keepalive() -> Option<TcpKeepalive> {
-    use tidegate_proto::keepalive::{INTERVAL_SECONDS, PROBES};
-    let every = uint(INTERVAL_SECONDS);
-    Some(message!(TcpKeepalive { keepalive_probes: uint(PROBES), keepalive_time: every, keepalive_interval: every }))
 }
 
 fn cluster(fleet: &Fleet, class: ClassIx, name: String, upstreams: &[(&Upstream, RegionIx)]) -> Cluster {

@@ -2,11 +2,12 @@
 //!
 //! The cache is reset when the fleet changes, by a revision or a deny. Clusters and listeners are built once per fleet;
 //! routes when a class's outcome for the group or the group's part in DNS changes; an assignment when its split, its
-//! service's removed endpoints or their addresses change; the token filter when its keys change. Groups with identical
+//! service's removed or down endpoints or their addresses change; the token filter when its keys change. Groups with identical
 //! resources share them.
 
 use crate::backend_checks::{self, BackendChecks};
 use crate::connect_timeouts::ConnectTimeouts;
+use crate::down_hosts::{DownEndpoints, DownHosts};
 use crate::endpoints::{self, EndpointsByRegion};
 use crate::frontends::Profile;
 use crate::health::PublicEdge;
@@ -54,6 +55,7 @@ pub struct Encoder {
     cache: Option<ResourceCache>,
     encoded: usize,
     pub(crate) discovered: Discovered,
+    pub(crate) down: DownEndpoints,
     connect_timeouts: ConnectTimeouts,
     token_keys: TokenKeys,
 }
@@ -74,6 +76,7 @@ struct ResourceCache {
     /// By class, then by group.
     assignments: Vec<Vec<Option<CachedAssignment>>>,
     excluded: BTreeSet<EndpointIx>,
+    down: BTreeSet<EndpointIx>,
     resolved: ResolvedHosts,
     discovered: Discovered,
     /// The keys in the profiles' token filters. `None` until those are encoded.
@@ -217,6 +220,7 @@ impl Encoder {
             checks,
             assignments: vec![vec![None; fleet.groups.len()]; fleet.classes.len()],
             excluded: BTreeSet::new(),
+            down: BTreeSet::new(),
             resolved: ResolvedHosts::new(),
             discovered: Discovered::new(),
             token_keys: None,
@@ -235,6 +239,7 @@ impl Encoder {
         let outcomes: Vec<Vec<RouteOutcome>> =
             groups.iter().map(|g| classes.iter().map(|class| serving(fleet, plan, *class, *g)).collect()).collect();
         cache.evict_changed_endpoints(fleet, plan, resolved);
+        cache.evict_changed_verdicts(fleet, self.down.in_fleet(fleet));
         cache.evict_changed_pools(fleet, &self.discovered);
         let stale = cache.evict_changed_splits(fleet, plan, &outcomes);
         self.encode_assignments(cache, fleet, plan, resolved, &stale)?;
@@ -320,6 +325,9 @@ impl Encoder {
         let mut by_region = EndpointsByRegion::of_pools(fleet, plan, &self.discovered);
         for (service, splits) in stale {
             by_region.set_listed(fleet, resolved, cache.index.endpoints(*service))?;
+            let own = cache.index.endpoints(*service).iter().copied();
+            let down = own.filter(|endpoint| cache.down.contains(endpoint)).collect();
+            let down = DownHosts::of(fleet, plan, resolved, &self.discovered, &down);
             for &split in splits {
                 // An assignment does not name its group, so groups can share it.
                 let by_group = &mut cache.assignments[split.class.at()];
@@ -328,7 +336,7 @@ impl Encoder {
                     Some(cached) => CachedAssignment { split: split.clone(), ..cached.clone() },
                     None => {
                         self.encoded += 1;
-                        CachedAssignment::new(fleet, split, &by_region, &cache.checks)?
+                        CachedAssignment::new(fleet, split, &by_region, &down, &cache.checks)?
                     }
                 });
             }
@@ -342,10 +350,14 @@ impl CachedAssignment {
         fleet: &Fleet,
         split: &ClassSplit,
         hosts: &EndpointsByRegion,
+        down: &DownHosts,
         checks: &BackendChecks,
     ) -> Result<Self, ResourceError> {
         let assignment = endpoints::assignment(fleet, split, hosts);
-        let resource = encode(&assignment.cluster_name, &assignment)?;
+        // Envoy has no use for the marks, and would work through each change of them.
+        let mut marked = assignment.clone();
+        down.mark(&mut marked);
+        let resource = encode(&marked.cluster_name, &marked)?;
         let mut checked = Vec::new();
         for check in checks.of_class(split.class) {
             let sample = backend_checks::assignment(check, &assignment);
@@ -388,6 +400,16 @@ impl ResourceCache {
             }
         }
         stale
+    }
+
+    /// Evicts the assignments of services with an endpoint that went down, or responds again.
+    fn evict_changed_verdicts(&mut self, fleet: &Fleet, down: BTreeSet<EndpointIx>) {
+        let changed = down.symmetric_difference(&self.down);
+        let services: BTreeSet<ServiceIx> = changed.map(|endpoint| fleet.endpoints[endpoint.at()].service).collect();
+        for class in services.iter().flat_map(|service| &fleet.services[service.at()].classes) {
+            self.assignments[class.at()].fill(None);
+        }
+        self.down = down;
     }
 
     /// Evicts the assignments of classes whose pools' addresses changed.

@@ -128,8 +128,8 @@ impl EndpointsByRegion {
             }
             let metadata = if needs_metadata { self.metadata[endpoint.region.at()].as_ref() } else { None };
             let list = self.by_region.entry((endpoint.service, endpoint.region)).or_default();
-            for (address_text, hostname) in addresses(endpoint, resolved)? {
-                list.push(lb_endpoint(&address_text, endpoint.port, hostname, metadata.cloned()));
+            for (ip, hostname) in addresses(endpoint, resolved)? {
+                list.push(lb_endpoint(&ip.to_string(), endpoint.port, hostname, metadata.cloned()));
             }
         }
         Ok(())
@@ -169,12 +169,12 @@ impl EndpointsByRegion {
 }
 
 /// An endpoint's addresses, sorted and of one IP family, each with its host name.
-fn addresses(
+pub(crate) fn addresses(
     endpoint: &tidegate_domain::Endpoint,
     resolved: &ResolvedHosts,
-) -> Result<Vec<(String, String)>, TranslateError> {
+) -> Result<Vec<(IpAddr, String)>, TranslateError> {
     if let Some(literal) = ip(&endpoint.host) {
-        return Ok(vec![(literal.to_string(), String::new())]);
+        return Ok(vec![(literal, String::new())]);
     }
     let host = endpoint.host.to_ascii_lowercase();
     // A name that resolved to nothing leaves out only this endpoint. A name never looked up is an error.
@@ -186,7 +186,7 @@ fn addresses(
     // belong to one host, and `edge-proxy` tries only one.
     let has_ipv4 = found.iter().any(IpAddr::is_ipv4);
     let found: BTreeSet<_> = found.iter().filter(|a| a.is_ipv4() || !has_ipv4).collect();
-    Ok(found.into_iter().map(|a| (a.to_string(), host.clone())).collect())
+    Ok(found.into_iter().map(|a| (*a, host.clone())).collect())
 }
 
 pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, locations: &EndpointsByRegion) -> ClusterLoadAssignment {

@@ -6,8 +6,8 @@
 //!
 //! Envoy warms a changed cluster again and drains a changed listener, which a new plan must not cause. So clusters and
 //! listeners depend only on the fleet, and clusters on [`ConnectTimeouts`]; routes on the fleet, the
-//! [`tidegate_domain::Serving`] variant and [`Plan::dns`]; and assignments on weights, spill rings, shed share and
-//! removed endpoints. Fetched token keys are in a resource of their own.
+//! [`tidegate_domain::Serving`] variant and [`Plan::dns`]; and assignments on weights, spill rings, shed share, removed
+//! endpoints and [`DownEndpoints`]. Fetched token keys are in a resource of their own.
 
 mod access_log;
 mod actions;
@@ -22,6 +22,7 @@ mod clusters;
 mod connect_timeouts;
 mod cors;
 pub mod databases;
+mod down_hosts;
 mod encoded;
 mod endpoints;
 mod filters;
@@ -62,6 +63,7 @@ use std::net::IpAddr;
 use tidegate_domain::{ClassIx, Discovered, Fleet, GroupIx, Plan, Serving};
 
 pub use connect_timeouts::ConnectTimeouts;
+pub use down_hosts::DownEndpoints;
 pub use encoded::{EncodeError, EncodedGroup, Encoder};
 pub use listener_drains::{ListenerDrain, listener_drains};
 pub use routes::Refusal;

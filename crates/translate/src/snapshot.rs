@@ -9,7 +9,7 @@
 //!
 //! - A region gains or loses weight, or joins or leaves the spill rings: the assignments of the classes that it
 //!   affects, each with all its endpoints.
-//! - An endpoint is removed or restored: the assignments of its service.
+//! - An endpoint is removed or restored, goes down or responds again: the assignments of its service.
 //! - A class loses its last region or regains one: its cluster and assignment, and its listener's whole route
 //!   configuration.
 //! - An issuer rotates its keys: the ECDS resource `envoy.filters.http.jwt_authn`, which all listeners with fetched
@@ -19,7 +19,7 @@ use crate::addresses::without_misplaced;
 use crate::connect_timeouts::ConnectTimeouts;
 use crate::databases::{self, DatabaseRoute};
 use crate::subsets::VARIANT_SUFFIX;
-use crate::{EncodeError, EncodedGroup, Encoder, ResolvedHosts, TokenKeys};
+use crate::{DownEndpoints, EncodeError, EncodedGroup, Encoder, ResolvedHosts, TokenKeys};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{Discovered, Fleet, Plan};
@@ -99,6 +99,15 @@ impl Publisher {
     pub fn set_token_keys(&mut self, keys: &TokenKeys) {
         self.canary.set_token_keys(keys);
         self.all.set_token_keys(keys);
+    }
+
+    /// Sets the endpoints that are down for every later plan. Returns true if they changed and the caller should publish
+    /// again.
+    pub fn set_down_endpoints(&mut self, down: DownEndpoints) -> bool {
+        let changed = self.all.down != down;
+        self.canary.down.clone_from(&down);
+        self.all.down = down;
+        changed
     }
 
     /// The addresses of discovered pools.

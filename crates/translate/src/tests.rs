@@ -8,6 +8,7 @@
 mod connect_timeouts;
 mod databases;
 mod discovered;
+mod down_hosts;
 mod draining;
 mod empty;
 mod encoded;

@@ -3,7 +3,8 @@
 use envoy_types::pb::envoy::config::core::v3::CidrRange;
 use envoy_types::pb::envoy::config::core::v3::{
     Address, AggregatedConfigSource, ApiVersion, ConfigSource, DataSource, HeaderValue, HeaderValueOption, Metadata,
-    SocketAddress, address, config_source, data_source, header_value_option::HeaderAppendAction, socket_address,
+    SocketAddress, TcpKeepalive, address, config_source, data_source, header_value_option::HeaderAppendAction,
+    socket_address,
 };
 use envoy_types::pb::envoy::config::endpoint::v3::{Endpoint, LbEndpoint, lb_endpoint::HostIdentifier};
 use envoy_types::pb::envoy::r#type::matcher::v3::{StringMatcher, string_matcher::MatchPattern};
@@ -12,6 +13,7 @@ use prost::{Message, Name};
 use std::collections::HashMap;
 use std::net::IpAddr;
 use tidegate_domain::IpNet;
+use tidegate_proto::keepalive::{INTERVAL_SECONDS, PROBES};
 use tidegate_proto::metadata;
 use tidegate_xds::message;
 
@@ -59,6 +61,11 @@ pub(crate) fn ads() -> Option<ConfigSource> {
         initial_fetch_timeout: millis(0),
         config_source_specifier: Some(config_source::ConfigSourceSpecifier::Ads(message!(AggregatedConfigSource {})))
     }))
+}
+
+pub(crate) fn keepalive() -> Option<TcpKeepalive> {
+    let every = uint(INTERVAL_SECONDS);
+    Some(message!(TcpKeepalive { keepalive_probes: uint(PROBES), keepalive_time: every, keepalive_interval: every }))
 }
 
 pub(crate) fn inline(text: String) -> Option<DataSource> {

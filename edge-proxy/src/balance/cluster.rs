@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 /// Fixed-point scale for computed shares.
 const SCALE: u64 = 1 << 32;
@@ -121,6 +121,8 @@ pub(crate) struct Cluster {
     pub(crate) shed_ppm: u32,
     overprovisioning: u64,
     hostnames: BTreeMap<SocketAddr, String>,
+    /// The endpoints that the servers have found down, and when this proxy learned of it.
+    down_since: BTreeMap<SocketAddr, Instant>,
     pub(crate) runtime: Arc<ClusterRuntime>,
     shares: ArcSwap<EffectiveShares>,
     /// Number of endpoints in the assignment that the class does not permit. They were dropped.
@@ -191,12 +193,14 @@ impl Cluster {
         let baseline = localities.iter().map(|l| l.meters.picked.get()).collect();
         let runtime = old.map(|old| Arc::clone(&old.runtime)).unwrap_or_default();
         let (cluster_version, assignment_version) = versions;
+        let since = |address| old.and_then(|old| old.down_since.get(address)).copied().unwrap_or_else(Instant::now);
         let cluster = Self {
             spec,
             localities,
             shed_ppm: assignment.shed_ppm,
             overprovisioning: u64::from(assignment.overprovisioning),
             hostnames: assignment.hostnames.clone(),
+            down_since: assignment.down.iter().map(|address| (*address, since(address))).collect(),
             runtime,
             shares: ArcSwap::default(),
             forbidden,
@@ -311,6 +315,11 @@ impl Cluster {
         let candidates = usable.map(|(index, host)| (index, host.address.to_string(), weight(index)));
         let host = &locality.hosts[affinity::preferred(key, candidates)?];
         self.has_capacity(host).then(|| (at, Arc::clone(host)))
+    }
+
+    /// How long the servers have said that the endpoint is down. Zero if they do not.
+    pub(crate) fn down_time(&self, host: &Host) -> Duration {
+        self.down_since.get(&host.address).map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// The name that the endpoint's address was resolved from, or an empty string.

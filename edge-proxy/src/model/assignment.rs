@@ -4,13 +4,14 @@
 //! plane sends only DRAINING, and an error is better than partial support). Draining endpoints are counted but never
 //! picked, whatever their locality's weight.
 
-use super::{InvalidResourceError, decode, refused, text};
+use super::{InvalidResourceError, decode, field, refused, text};
 use envoy_types::pb::envoy::config::core::v3::{HealthStatus, address, socket_address};
 use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterLoadAssignment, LbEndpoint, LocalityLbEndpoints, lb_endpoint::HostIdentifier,
 };
 use envoy_types::pb::envoy::r#type::v3::fractional_percent::DenominatorType;
-use std::collections::BTreeMap;
+use envoy_types::pb::google::protobuf::value::Kind;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use tidegate_proto::metadata;
 
@@ -45,6 +46,8 @@ pub(crate) struct Assignment {
     pub(crate) overprovisioning: u32,
     /// The names that addresses were resolved from, for SNI.
     pub(crate) hostnames: BTreeMap<SocketAddr, String>,
+    /// The endpoints that the servers have found down. None of them gets new requests.
+    pub(crate) down: BTreeSet<SocketAddr>,
 }
 
 pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, InvalidResourceError> {
@@ -93,7 +96,18 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Invalid
     };
     let hostnames =
         message.endpoints.iter().flat_map(|locality| &locality.lb_endpoints).filter_map(address_and_hostname).collect();
-    Ok(Assignment { localities, shed_ppm, overprovisioning, hostnames })
+    let down = message.endpoints.iter().flat_map(down_endpoints).collect();
+    Ok(Assignment { localities, shed_ppm, overprovisioning, hostnames, down })
+}
+
+fn down_endpoints(locality: &LocalityLbEndpoints) -> Vec<SocketAddr> {
+    let listed = field(locality.metadata.as_ref(), metadata::DOWN).and_then(|value| value.kind.as_ref());
+    let Some(Kind::ListValue(list)) = listed else { return Vec::new() };
+    let addresses = list.values.iter().filter_map(|value| match &value.kind {
+        Some(Kind::StringValue(address)) => address.parse().ok(),
+        _ => None,
+    });
+    addresses.collect()
 }
 
 fn locality(name: &str, message: &LocalityLbEndpoints) -> Result<Locality, InvalidResourceError> {

@@ -93,10 +93,10 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, InvalidRe
     if cluster.transport_socket_matches.iter().any(|matched| matched.name != secrets::FILE_CHECK) {
         return refused(format!("cluster `{name}`: TLS that differs between endpoints is not supported"));
     }
-    // `lb_config` sizes Envoy's hash ring. The edge's own hashing needs none.
+    // `lb_config` sizes Envoy's hash ring. The edge's own hashing needs none, and it always sends keepalives.
     only_fields!(format!("cluster `{name}`: "), &cluster; name, metadata, cluster_discovery_type, eds_cluster_config,
         connect_timeout, lb_policy, lb_config, common_lb_config, circuit_breakers, outlier_detection,
-        typed_extension_protocol_options, transport_socket, transport_socket_matches)?;
+        typed_extension_protocol_options, transport_socket, transport_socket_matches, upstream_connection_options)?;
     let tls = cluster.transport_socket.as_ref().map(super::tls::upstream).transpose();
     let permitted = permitted(name, &cluster)?;
     let (http2, idle_timeout) = protocol(name, &cluster)?;

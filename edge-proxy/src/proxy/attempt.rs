@@ -9,8 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-/// How often an open request or session checks that its backend's region is still permitted.
-pub(crate) const RESIDENCY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often an open request or session checks that its backend is still permitted, and not down.
+pub(crate) const BACKEND_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A stream is closed once its endpoint has been down and silent for this long. A shorter pause, such as a restart or one
+/// blocked worker, leaves it open.
+const DEAD_AFTER: Duration = Duration::from_secs(4);
 
 /// Counts a request or stream against its cluster's circuit breaker until dropped.
 pub(crate) struct Admission {
@@ -156,6 +159,13 @@ impl Attempt {
         shared.cluster(&self.cluster.spec.name).is_some_and(|latest| {
             latest.spec.permits(&locality.jurisdiction) && !latest.spec.forbidden_regions.contains(&*locality.region)
         })
+    }
+
+    /// Whether an established stream should be closed, so that its client reconnects elsewhere. `silence` is how long
+    /// the backend's next bytes have been awaited.
+    pub(crate) fn is_dead(&self, shared: &Shared, silence: Duration) -> bool {
+        silence >= DEAD_AFTER
+            && shared.cluster(&self.cluster.spec.name).is_some_and(|latest| latest.down_time(&self.host) >= DEAD_AFTER)
     }
 
     /// Records response headers that are no failure. They do not yet reset the endpoint's consecutive failures, or one

@@ -4,7 +4,7 @@
 //! Pingora has no call that flushes an unfinished HTTP/1 response with a `Content-Length`. Reading from the client does
 //! that, so up to 16 KiB of such a response wait while the backend holds up the upload.
 
-use super::attempt::{Attempt, RESIDENCY_CHECK_INTERVAL};
+use super::attempt::{Attempt, BACKEND_CHECK_INTERVAL};
 use super::blame::{self, Blame};
 use super::{headers, http1_write, record};
 use crate::added_headers::AddedHeaders;
@@ -38,6 +38,8 @@ pub(super) enum Stop {
     Idle,
     /// The backend's region is no longer permitted for the class.
     Forbidden,
+    /// The response has begun, and its endpoint is down and silent.
+    EndpointDown,
     /// The route's timeout expired.
     Deadline,
     Backend(Failure),
@@ -51,6 +53,7 @@ impl Stop {
             Self::MalformedBody => reason::MALFORMED,
             Self::Idle => reason::IDLE_TIMEOUT,
             Self::Forbidden => reason::DRAINED,
+            Self::EndpointDown => reason::ENDPOINT_DOWN,
             Self::Deadline | Self::Backend(Failure::PerTryTimeout) => reason::TIMEOUT,
             Self::Backend(Failure::Connect | Failure::Reset | Failure::Status(_)) => reason::BACKEND_RESET,
         }
@@ -86,7 +89,7 @@ pub(super) struct Exchange<'a> {
     /// How long the response's next part had been awaited when the exchange stopped. Zero if it stopped in a write.
     last_silence: Duration,
     last_upload: Instant,
-    next_residency_check: Instant,
+    next_backend_check: Instant,
     /// The `grpc-status` of the response's trailers.
     pub(super) grpc_status: Option<u32>,
 }
@@ -120,7 +123,7 @@ impl<'a> Exchange<'a> {
             may_pause: false,
             last_silence: Duration::ZERO,
             last_upload: now,
-            next_residency_check: now + RESIDENCY_CHECK_INTERVAL,
+            next_backend_check: now + BACKEND_CHECK_INTERVAL,
             grpc_status: None,
         }
     }
@@ -221,14 +224,14 @@ impl<'a> Exchange<'a> {
         loop {
             let idle_deadline = self.idle_deadline(waiting_since);
             let deadlines = [self.attempt_deadline, self.deadline, idle_deadline].into_iter().flatten();
-            let wake = deadlines.fold(self.next_residency_check, Ord::min);
+            let wake = deadlines.fold(self.next_backend_check, Ord::min);
             // A client or backend that always has more to send would otherwise keep the timers from being checked.
             if now >= wake {
                 // Only a write shows whether a half-closed client is still there, so it cannot wait for ever.
                 if self.route.timeout.is_none() && self.is_half_closed() && now >= waiting_since + STREAM_IDLE_MAX {
                     return Err(Stop::Client);
                 }
-                match self.check_timers(idle_deadline) {
+                match self.check_timers(waiting_since, idle_deadline) {
                     Ok(()) => continue,
                     Err(stop) => return self.response_or_stop(stop).await,
                 }
@@ -306,12 +309,14 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    fn check_timers(&mut self, idle_deadline: Option<Instant>) -> Result<(), Stop> {
+    fn check_timers(&mut self, waiting_since: Instant, idle_deadline: Option<Instant>) -> Result<(), Stop> {
         let now = Instant::now();
         let has_passed = |deadline: Option<Instant>| deadline.is_some_and(|deadline| now >= deadline);
-        self.next_residency_check = now + RESIDENCY_CHECK_INTERVAL;
+        self.next_backend_check = now + BACKEND_CHECK_INTERVAL;
         if !self.attempt.is_permitted(self.shared) {
             Err(Stop::Forbidden)
+        } else if self.responding && self.attempt.is_dead(self.shared, now - waiting_since) {
+            Err(Stop::EndpointDown)
         } else if has_passed(self.deadline) {
             Err(Stop::Deadline)
         } else if has_passed(self.attempt_deadline) {

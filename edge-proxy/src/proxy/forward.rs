@@ -237,7 +237,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
     ) -> Result<Step, LocalReply> {
         let is_repeatable = retry::is_safe(&session.req_header().method) && !session.retry_buffer_truncated();
         match stop {
-            Stop::Client => Ok(Step::Finished(Ending::Aborted(stop.reason()))),
+            Stop::Client | Stop::EndpointDown => Ok(Step::Finished(Ending::Aborted(stop.reason()))),
             Stop::MalformedBody => {
                 // The rest of the body must not be read as another request.
                 session.set_keepalive(None);

@@ -3,14 +3,14 @@
 //! An orderly close tells the other side that it has received everything. So a session that is cut, by either side or
 //! by the edge, ends with a reset of both connections.
 
-use super::attempt::{Attempt, RESIDENCY_CHECK_INTERVAL};
+use super::attempt::{Attempt, BACKEND_CHECK_INTERVAL};
 use crate::access_log::Entry;
 use crate::shared::Shared;
 use crate::transport::{Transport, flush_both};
 use bytes::Bytes;
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tidegate_proto::reason;
@@ -51,16 +51,17 @@ impl Drop for PendingEntry<'_> {
 }
 
 impl Pipe<'_> {
-    /// Runs until the session ends, nothing moves for the idle timeout, or the backend's region becomes forbidden.
+    /// Runs until the session ends, nothing moves for the idle timeout, or the backend is forbidden or dead.
     pub(crate) async fn run(&self, client: PipeEnd, backend: PipeEnd, entry: Entry<'_>) {
         let shared = self.shared;
         let mut pending = PendingEntry { shared, entry: Entry { reason: Some(reason::DRAINED), ..entry } };
-        let active_ms = AtomicU64::new(shared.now_ms());
-        let mut client = Side::new(client, shared, &active_ms, &mut pending.entry.bytes_received);
-        let mut backend = Side::new(backend, shared, &active_ms, &mut pending.entry.bytes_sent);
+        let from_client = Activity::new(shared.now_ms());
+        let from_backend = Activity::new(shared.now_ms());
+        let mut client = Side::new(client, shared, &from_client, &mut pending.entry.bytes_received);
+        let mut backend = Side::new(backend, shared, &from_backend, &mut pending.entry.bytes_sent);
         let outcome = tokio::select! {
             () = self.transfer(&mut client, &mut backend) => None,
-            cut = self.must_end(&active_ms) => Some(cut),
+            cut = self.must_end(&from_client, &from_backend) => Some(cut),
         };
         let outcome = if client.has_failed {
             Some(reason::CLIENT_RESET)
@@ -101,15 +102,40 @@ impl Pipe<'_> {
     }
 
     /// Waits until the edge must end the session, and returns the reason.
-    async fn must_end(&self, active_ms: &AtomicU64) -> &'static str {
+    async fn must_end(&self, client: &Activity, backend: &Activity) -> &'static str {
         while self.attempt.is_permitted(self.shared) {
-            let idle = Duration::from_millis(self.shared.now_ms().saturating_sub(active_ms.load(Ordering::Relaxed)));
+            let now_ms = self.shared.now_ms();
+            if self.attempt.is_dead(self.shared, backend.awaited_for(now_ms)) {
+                return reason::ENDPOINT_DOWN;
+            }
+            let idle = client.unread_for(now_ms).min(backend.unread_for(now_ms));
             if self.idle_timeout.is_some_and(|limit| idle >= limit) {
                 return reason::IDLE_TIMEOUT;
             }
-            sleep(RESIDENCY_CHECK_INTERVAL).await;
+            sleep(BACKEND_CHECK_INTERVAL).await;
         }
         reason::DRAINED
+    }
+}
+
+/// The reads from one connection.
+struct Activity {
+    last_read_ms: AtomicU64,
+    /// A read is waiting for bytes. While the other side is slow to take them, none is.
+    is_awaited: AtomicBool,
+}
+
+impl Activity {
+    fn new(now_ms: u64) -> Self {
+        Self { last_read_ms: AtomicU64::new(now_ms), is_awaited: AtomicBool::new(false) }
+    }
+
+    fn unread_for(&self, now_ms: u64) -> Duration {
+        Duration::from_millis(now_ms.saturating_sub(self.last_read_ms.load(Ordering::Relaxed)))
+    }
+
+    fn awaited_for(&self, now_ms: u64) -> Duration {
+        if self.is_awaited.load(Ordering::Relaxed) { self.unread_for(now_ms) } else { Duration::ZERO }
     }
 }
 
@@ -117,8 +143,7 @@ impl Pipe<'_> {
 struct Side<'a> {
     end: PipeEnd,
     shared: &'a Shared,
-    /// When either side last sent something.
-    active_ms: &'a AtomicU64,
+    activity: &'a Activity,
     bytes_read: &'a mut u64,
     bytes_written: u64,
     /// The other side has ended in order, and all its bytes were written here.
@@ -129,11 +154,11 @@ struct Side<'a> {
 }
 
 impl<'a> Side<'a> {
-    fn new(end: PipeEnd, shared: &'a Shared, active_ms: &'a AtomicU64, bytes_read: &'a mut u64) -> Self {
+    fn new(end: PipeEnd, shared: &'a Shared, activity: &'a Activity, bytes_read: &'a mut u64) -> Self {
         Self {
             end,
             shared,
-            active_ms,
+            activity,
             bytes_read,
             bytes_written: 0,
             is_shut_down: false,
@@ -161,7 +186,9 @@ impl AsyncRead for Side<'_> {
         let side = self.get_mut();
         let before = into.filled().len();
         if side.end.early_bytes.is_empty() {
-            let read = ready!(Pin::new(&mut side.end.transport).poll_read(cx, into));
+            let read = Pin::new(&mut side.end.transport).poll_read(cx, into);
+            side.activity.is_awaited.store(read.is_pending(), Ordering::Relaxed);
+            let read = ready!(read);
             ready!(side.record(read))?;
         } else {
             let length = side.end.early_bytes.len().min(into.remaining());
@@ -173,7 +200,7 @@ impl AsyncRead for Side<'_> {
             return side.record(Err(io::ErrorKind::ConnectionReset.into()));
         }
         *side.bytes_read += count as u64;
-        side.active_ms.store(side.shared.now_ms(), Ordering::Relaxed);
+        side.activity.last_read_ms.store(side.shared.now_ms(), Ordering::Relaxed);
         Poll::Ready(Ok(()))
     }
 }

@@ -6,6 +6,7 @@ mod support;
 mod backend_failures;
 mod control;
 mod databases;
+mod dead_endpoints;
 mod lifecycle;
 mod requests;
 mod unfinished_responses;

@@ -163,6 +163,15 @@ pub(crate) fn assignment(name: &str, localities: &[TestLocality], shed_bps: u32)
     })
 }
 
+/// Names these endpoints of the assignment's last locality as down.
+pub(crate) fn with_down(mut assignment: ClusterLoadAssignment, down: &[SocketAddr]) -> ClusterLoadAssignment {
+    let values = down.iter().map(|address| text(&address.to_string())).collect();
+    let list = message!(Value { kind: Some(Kind::ListValue(message!(ListValue { values }))) });
+    let own = assignment.endpoints.last_mut().unwrap().metadata.as_mut().unwrap();
+    own.filter_metadata.get_mut(metadata::NAMESPACE).unwrap().fields.insert(metadata::DOWN.to_owned(), list);
+    assignment
+}
+
 pub(crate) fn listener(name: &str, address: SocketAddr) -> Listener {
     listener_with_default_host(name, address, "")
 }
