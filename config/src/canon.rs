@@ -28,6 +28,9 @@ use tidegate_domain::{
 
 /// The first number of the encoding. It is hashed too, so it must not change.
 const VERSION: u64 = 1;
+/// Stands for a route's omitted `timeout`. Stored revisions have the same number for a stated `15s`, so only
+/// [`Fleet::has_same_configuration`] tells the two apart.
+const OMITTED_TIMEOUT_MS: u64 = 15_000;
 
 /// SHA-256 of the canonical encoding, excluding the revision itself.
 pub(crate) fn revision(fleet: &Fleet) -> Revision {
@@ -294,9 +297,10 @@ fn service(out: &mut CanonicalEncoder, service: &Service) {
     out.text(address);
     out.number(*port);
     out.list(domains, |out, d| out.text(d));
-    out.list(routes, |out, Route { prefix, timeout, per_try_timeout, retries, options: _ }| {
+    out.list(routes, |out, Route { prefix, timeout, per_try_timeout, retries, options }| {
         out.text(prefix);
-        out.number(timeout.0);
+        let is_omitted = options.response_headers_timeout.is_some();
+        out.number(if is_omitted { OMITTED_TIMEOUT_MS } else { timeout.0 });
         out.number(per_try_timeout.0);
         out.number(*retries);
     });

@@ -97,7 +97,7 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
     let before = classes(old);
     let after = classes(new);
     let mut change =
-        Change { same: old.revision == new.revision, endpoints_before: old.endpoints.len(), ..Change::default() };
+        Change { same: old.has_same_configuration(new), endpoints_before: old.endpoints.len(), ..Change::default() };
     change.dropped_classes = before.keys().filter(|k| !after.contains_key(*k)).cloned().collect();
     change.added_classes = after.keys().filter(|k| !before.contains_key(*k)).cloned().collect();
     for (name, old_set) in &before {

@@ -334,7 +334,11 @@ fn service(service: &Service, fleet: &Fleet) -> Object {
     }
     let mut route_summaries = Vec::new();
     for (i, Route { prefix, timeout, per_try_timeout, retries, options }) in routes.iter().enumerate() {
-        let limits = format!("timeout {}, per try {}, {retries} retries", time(*timeout), time(*per_try_timeout));
+        let wait = match options.response_headers_timeout {
+            Some(limit) => format!("headers within {}", time(limit)),
+            None => format!("timeout {}", time(*timeout)),
+        };
+        let limits = format!("{wait}, per try {}, {retries} retries", time(*per_try_timeout));
         route_summaries.push(format!("{prefix} ({limits})"));
         proxies::route(options, &format!("routes[{i}]"), &mut set);
     }

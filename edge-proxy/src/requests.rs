@@ -34,7 +34,7 @@ impl Default for ClientRequests {
 impl ClientRequests {
     /// Counts a finished request of `class`. `last_try` is `None` if no endpoint was tried, and then only a failure
     /// counts: a redirect or a refusal of the client's mistake says nothing about the service. `took` is set if a
-    /// backend's response was relayed, and was not a stream.
+    /// backend's response was relayed on a route that is not for streams.
     pub(crate) fn count(
         &self,
         class: &str,

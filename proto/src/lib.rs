@@ -72,6 +72,9 @@ pub mod metadata {
     pub const PROVIDER: &str = "provider";
     /// On clusters and routes: `payroll/eu`.
     pub const CLASS: &str = "class";
+    /// On routes: how long the edge waits for a response's headers, in milliseconds as text. Envoy has no such timer,
+    /// except one whose expiry it would retry.
+    pub const RESPONSE_HEADERS_TIMEOUT: &str = "response_headers_timeout_ms";
     /// On clusters: the list of permitted countries, or just [`ANYWHERE`]. Required: a cluster without it is rejected.
     pub const PERMITTED: &str = "permitted";
     /// The [`PERMITTED`] entry that means every country.
@@ -104,7 +107,7 @@ pub mod request {
     pub const PREFLIGHT_ROUTE: &str = "!preflight";
     /// The attribute of an affinity cookie that is set over HTTPS.
     pub const SECURE_COOKIE: &str = "Secure";
-    /// How long a request may pass no data, on a route with a shorter timeout. This is Envoy's default.
+    /// How long a request may pass no data, unless its route has a longer timeout or is for streams. This is Envoy's default.
     pub const IDLE_DEFAULT_MS: u64 = 300_000;
     /// On a route with a longer timeout, the idle timeout exceeds it by this much, so that the route's expires first.
     pub const IDLE_MARGIN_MS: u64 = 1_000;

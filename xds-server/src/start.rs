@@ -270,7 +270,7 @@ pub(crate) fn compare(
     active_policy: &Bundle,
 ) -> Result<Option<Revision>, String> {
     let successor = from_dir.map_err(on_one_line)?.succeeding(active).map_err(on_one_line)?;
-    other_revision(successor, active.revision, active_policy)
+    other_revision(successor, active, active_policy)
 }
 
 fn on_one_line(errors: impl Display) -> String {
@@ -295,14 +295,10 @@ pub(crate) fn describe_difference(
 }
 
 /// The revision of `loaded`, unless it and its policy are the active ones. Fails if its policy cannot be used.
-fn other_revision(
-    loaded: Loaded,
-    active_revision: Revision,
-    active_policy: &Bundle,
-) -> Result<Option<Revision>, String> {
+fn other_revision(loaded: Loaded, active: &Fleet, active_policy: &Bundle) -> Result<Option<Revision>, String> {
     let loaded = loaded.or_bundle_of(active_policy.files());
     let bundle = Bundle::compile(loaded.policy).map_err(|error| format!("the policy: {error}"))?;
-    if loaded.fleet.revision == active_revision && bundle.hash() == active_policy.hash() {
+    if loaded.fleet.has_same_configuration(active) && bundle.hash() == active_policy.hash() {
         return Ok(None);
     }
     evaluate_policy(&bundle, &loaded.fleet).map_err(|errors| format!("the policy: {}", errors.join("; ")))?;

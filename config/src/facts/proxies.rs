@@ -152,6 +152,7 @@ pub(super) fn route(options: &RouteOptions, key: &str, keys: &mut PresentKeys) {
         weighted_backends,
         query_params,
         idle_timeout,
+        response_headers_timeout: _, // see `canon::service`
         cors: policy,
     } = options;
     keys.under(key).value("path", exact.then_some("exact")).list("methods", methods).headers("headers", headers);

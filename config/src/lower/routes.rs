@@ -14,8 +14,9 @@ use tidegate_domain::{
 
 /// Retries of a route that states none.
 pub(super) const DEFAULT_RETRIES: u8 = 2;
-/// Timeout of a route that states none.
-const DEFAULT_TIMEOUT: Millis = Millis(15_000);
+/// How long a route without `timeout` waits for response headers. Nothing limits its total time, which would cut
+/// downloads and streams.
+const RESPONSE_HEADERS_TIMEOUT: Millis = Millis(60_000);
 /// Maximum retries per request. The retry budget limits retries overall; this limits one client's wait.
 const RETRIES_MAX: u8 = 8;
 /// Largest `maxBodySize`. Proxies hold such bodies in memory.
@@ -65,7 +66,8 @@ fn route(spec: &RouteSpec, prefix: &str, src: &Src, route_key: &str, sink: &mut 
     let key = |name: &str| format!("{route_key}.{name}");
     let mut time =
         |text: &Option<At<_>>, name| text.as_ref().map(|t| unit(t, units::duration_or_none, src, &key(name), sink));
-    let timeout = time(&spec.timeout, "timeout").unwrap_or(DEFAULT_TIMEOUT);
+    let stated_timeout = time(&spec.timeout, "timeout");
+    let timeout = stated_timeout.unwrap_or(RESPONSE_HEADERS_TIMEOUT);
     let per_try = time(&spec.per_try_timeout, "perTryTimeout").unwrap_or_default();
     if let Some(text) = &spec.per_try_timeout
         && timeout.0 > 0
@@ -79,11 +81,17 @@ fn route(spec: &RouteSpec, prefix: &str, src: &Src, route_key: &str, sink: &mut 
         sink.error(src, retries.line, &key("retries"), "this many retries can cause a retry storm", &hint);
     }
     let retries = spec.retries.as_ref().map_or(DEFAULT_RETRIES, |retries| retries.value);
-    let options = options(spec, timeout, src, route_key, sink);
-    Route { prefix: prefix.to_owned(), timeout, per_try_timeout: per_try, retries, options }
+    let options = options(spec, stated_timeout, src, route_key, sink);
+    Route {
+        prefix: prefix.to_owned(),
+        timeout: stated_timeout.unwrap_or_default(),
+        per_try_timeout: per_try,
+        retries,
+        options,
+    }
 }
 
-fn options(spec: &RouteSpec, timeout: Millis, src: &Src, route_key: &str, sink: &mut Sink) -> RouteOptions {
+fn options(spec: &RouteSpec, timeout: Option<Millis>, src: &Src, route_key: &str, sink: &mut Sink) -> RouteOptions {
     let key = |name: &str| format!("{route_key}.{name}");
     for method in spec.methods.iter().filter(|method| !is_method(&method.value)) {
         let what = format!("`{}` is not an HTTP method", method.value);
@@ -92,7 +100,7 @@ fn options(spec: &RouteSpec, timeout: Millis, src: &Src, route_key: &str, sink: 
     let max_body_bytes = spec.max_body_size.as_ref().map(|text| {
         if units::size(&text.value.0).is_ok_and(|bytes| !(1..=BODY_MAX).contains(&bytes)) {
             sink.error(src, text.line, &key("maxBodySize"), "the size is out of range", "write from 1 B to 100 MB");
-        } else if timeout.0 == 0 {
+        } else if timeout == Some(Millis(0)) {
             let what = "a body with a limit is held until it is complete, so the route cannot stream";
             sink.error(src, text.line, &key("maxBodySize"), what, "remove it, or set a `timeout`");
         }
@@ -135,6 +143,7 @@ fn options(spec: &RouteSpec, timeout: Millis, src: &Src, route_key: &str, sink: 
         weighted_backends: backends::lower(spec, src, &key("backendRefs"), sink),
         query_params: query_params(&spec.query_params, src, &key("queryParams"), sink),
         idle_timeout: positive_duration(spec.idle_timeout.as_ref(), src, &key("idleTimeout"), sink),
+        response_headers_timeout: timeout.is_none().then_some(RESPONSE_HEADERS_TIMEOUT),
         cors: spec.cors.as_ref().map(|policy| cors::lower(policy, src, &key("cors"), sink)),
     }
 }

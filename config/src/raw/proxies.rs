@@ -124,9 +124,11 @@ pub(crate) struct RouteSpec {
     /// Matches only requests with all of these query parameters.
     #[serde(default)]
     pub(crate) query_params: Vec<QueryParamSpec>,
-    /// Ends a request after this long without data in either direction.
+    /// Ends a request or WebSocket after this long without data in either direction. Defaults to 5min, or to just above
+    /// a longer `timeout`. With `timeout: none` there is no default.
     pub(crate) idle_timeout: Option<At<DurationText>>,
-    /// Timeout for the whole request; `none` for long-lived streams. Defaults to 15s.
+    /// The time from the end of a request to the end of its response, or `none`. It limits only a WebSocket's handshake.
+    /// By default, response headers may take 60 s and the rest any time, and a gRPC call has only its own deadline.
     pub(crate) timeout: Option<At<TimeoutText>>,
     /// How long one attempt of a GET, HEAD or OPTIONS request may wait for response headers. Other methods cannot be
     /// repeated, so only `timeout` limits them. Defaults to `none`.
@@ -328,7 +330,7 @@ pub(crate) struct AffinitySpec {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct CircuitBreakerSpec {
-    /// Requests in flight. Defaults to two seconds of the permitted regions' capacity, and at least 1,024.
+    /// Requests in flight. Defaults to two seconds of the permitted regions' capacity, and at least 10,000.
     pub(crate) max_requests: Option<At<u32>>,
     /// WebSockets and open requests on routes with `timeout: none`, or TCP sessions. The default is at least 10,000.
     pub(crate) max_streams: Option<At<u32>>,

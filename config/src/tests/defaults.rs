@@ -23,7 +23,7 @@ fn errors(edits: &[(&str, &str)]) -> Vec<String> {
 #[test]
 fn minimal_fleet_equals_one_that_states_the_defaults() {
     let stated = "  domains: ['*']
-  routes: [{ prefix: /, timeout: 15s, perTryTimeout: none, retries: 2 }]
+  routes: [{ prefix: /, perTryTimeout: none, retries: 2 }]
   classes: [{ name: default, permitted: [anywhere], priority: 0 }]
   healthCheck: { http: { path: /healthz }, interval: 500ms, timeout: 1s, unhealthyAfter: 2, healthyAfter: 3 }\n";
     let explicit = minimal(&[(CHECK, stated), ("name: aws\n", "name: aws\nspec: {}\n")]).unwrap();
@@ -35,6 +35,18 @@ fn minimal_fleet_equals_one_that_states_the_defaults() {
         loaded.warnings.iter().any(|w| w.what.contains("`shop` has no classes, so it is unrestricted"))
     };
     assert!(is_reported(&implicit) && !is_reported(&explicit));
+}
+
+#[test]
+fn omitted_timeout_limits_only_the_headers_and_keeps_its_revision() {
+    let implicit = minimal(&[]).unwrap().fleet;
+    let route = &implicit.services[0].routes[0];
+    assert_eq!((route.timeout, route.options.response_headers_timeout), (Millis(0), Some(Millis(60_000))));
+    let stated = minimal(&[(CHECK, &format!("{CHECK}  routes: [{{ prefix: /, timeout: 15s }}]\n"))]).unwrap().fleet;
+    let route = &stated.services[0].routes[0];
+    assert_eq!((route.timeout, route.options.response_headers_timeout), (Millis(15_000), None));
+    assert_eq!(implicit.revision, stated.revision, "released versions gave both this revision");
+    assert!(!crate::compare(&implicit, &stated).same);
 }
 
 #[test]

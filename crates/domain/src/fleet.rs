@@ -89,6 +89,18 @@ pub struct HostLocation {
 }
 
 impl Fleet {
+    /// Whether both were made from the same configuration. Equal revisions almost prove it, but they are computed as if
+    /// each route without a stated timeout had `timeout: 15s`.
+    #[must_use]
+    pub fn has_same_configuration(&self, other: &Self) -> bool {
+        self.revision == other.revision && self.response_headers_timeouts().eq(other.response_headers_timeouts())
+    }
+
+    /// The [`crate::RouteOptions::response_headers_timeout`] of every route.
+    pub fn response_headers_timeouts(&self) -> impl Iterator<Item = Option<Millis>> {
+        self.services.iter().flat_map(|service| &service.routes).map(|route| route.options.response_headers_timeout)
+    }
+
     /// Number of targets in a vantage report: the endpoints, the provider APIs, then the edges' addresses.
     #[must_use]
     pub fn targets(&self) -> usize {

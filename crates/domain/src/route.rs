@@ -7,7 +7,7 @@ use crate::{Millis, Name};
 pub struct Route {
     /// Path prefix, or the whole path if [`RouteOptions::exact`]. Starts with `/`.
     pub prefix: String,
-    /// Timeout for the whole request. 0 disables it, for long streams.
+    /// The time from the end of the request to the end of the response, or 0 for no limit.
     pub timeout: Millis,
     /// Timeout for one attempt.
     pub per_try_timeout: Millis,
@@ -17,6 +17,12 @@ pub struct Route {
 }
 
 impl Route {
+    /// Whether it has `timeout: none`, so that its requests may wait and stay open for any time.
+    #[must_use]
+    pub fn is_for_streams(&self) -> bool {
+        self.timeout.0 == 0 && self.options.response_headers_timeout.is_none()
+    }
+
     /// Whether this route matches every request that `other` does.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
@@ -64,6 +70,9 @@ pub struct RouteOptions {
     pub query_params: Vec<QueryParam>,
     /// The longest time without data in either direction. Not 0.
     pub idle_timeout: Option<Millis>,
+    /// The time from the end of the request to the response's headers, except for gRPC calls. It is set on the routes that
+    /// state no timeout, and their [`Route::timeout`] is 0.
+    pub response_headers_timeout: Option<Millis>,
     pub cors: Option<Cors>,
 }
 

@@ -89,8 +89,12 @@ fn query_matcher(QueryParam { name, value }: &QueryParam) -> QueryParameterMatch
 pub(crate) fn routes(fleet: &Fleet, class: ClassIx, route: &FleetRoute, name: &str, path: PathMatch) -> Vec<Route> {
     let PathMatch { matched, new_prefix } = path;
     let options = &route.options;
+    let mut own_metadata = vec![(metadata::CLASS, text(fleet.class_name(class)))];
+    if let Some(limit) = options.response_headers_timeout {
+        own_metadata.push((metadata::RESPONSE_HEADERS_TIMEOUT, text(limit.0.to_string())));
+    }
     let common = message!(Route {
-        metadata: tidegate([(metadata::CLASS, text(fleet.class_name(class)))]),
+        metadata: tidegate(own_metadata),
         request_headers_to_add: additions(&options.request_headers),
         request_headers_to_remove: options.request_headers.remove.clone(),
         response_headers_to_add: additions(&options.response_headers),
@@ -203,7 +207,7 @@ fn forward(fleet: &Fleet, class: ClassIx, route: &FleetRoute, kind: RequestKind)
     let UrlChange { hostname, path, prefix: _ } = route.options.rewrite.clone().unwrap_or_default();
     let whole_path = message!(RegexMatcher { regex: WHOLE_PATH.to_owned() });
     let is_websocket = kind == RequestKind::WebSocket;
-    let is_stream = is_websocket || route.timeout.0 == 0;
+    let is_stream = is_websocket || route.is_for_streams();
     let policy = retry_policy(route, kind);
     // The policy also holds the per-try timeout, which applies without retries too.
     let needs_policy = route.retries > 0 || policy.per_try_timeout.is_some();
@@ -231,8 +235,9 @@ fn forward(fleet: &Fleet, class: ClassIx, route: &FleetRoute, kind: RequestKind)
 fn idle_timeout(route: &FleetRoute) -> Option<Duration> {
     match (route.options.idle_timeout, route.timeout.0) {
         (Some(configured), _) => millis(configured.0),
-        // A route without a timeout is for streams, which may be quiet for long.
-        (None, 0) => millis(0),
+        // Streams may be quiet for long.
+        (None, 0) if route.is_for_streams() => millis(0),
+        (None, 0) => millis(IDLE_DEFAULT_MS),
         // The default would end a silent request before the route's timeout does.
         (None, timeout) if timeout >= IDLE_DEFAULT_MS => millis(timeout.saturating_add(IDLE_MARGIN_MS)),
         (None, _) => None,

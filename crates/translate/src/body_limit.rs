@@ -3,7 +3,7 @@
 //! Envoy's buffer filter refuses a body only while it waits for more. So it passes an HTTP/2 body whose last frame goes
 //! over the limit. It sets `Content-Length` if that is missing, and a script after it compares that header with the limit.
 //!
-//! A route with `maxBodySize` needs a timeout, because the proxy may hold the body in memory.
+//! A route with `maxBodySize` cannot have `timeout: none`, because the proxy may hold the body in memory.
 
 use crate::values::{any, in_key_order, text, uint};
 use envoy_types::pb::envoy::config::route::v3::Route;

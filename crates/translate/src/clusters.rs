@@ -45,12 +45,11 @@ use tidegate_xds::message;
 const CONNECT_MS_MAX: u64 = 500;
 /// Lower bound on the connect timeout. Below this, the round trip to a distant region would look like an outage.
 const CONNECT_MS_MIN: u64 = 100;
-/// Lower bound on the number of streams of one class that a proxy keeps open.
-const STREAMS_MIN: u64 = 10_000;
+/// Lower bound on the requests of one class that a proxy keeps open, and on its streams. Long polls, event streams and
+/// downloads are requests too, and their number has little to do with a region's rate.
+const IN_FLIGHT_MIN: u64 = 10_000;
 /// The duration of a request that circuit breakers assume, to turn a rate into requests in flight.
 const SECONDS_PER_REQUEST: u64 = 2;
-/// Lower bound on a limit that is derived from capacity. It is Envoy's default.
-const IN_FLIGHT_MIN: u64 = 1_024;
 /// An estimated capacity counts this many times, so that a low guess trips no circuit breaker.
 const ESTIMATE_MARGIN: u64 = 100;
 /// Lower bound on the limit of connections to one host.
@@ -210,8 +209,8 @@ fn balancing() -> CommonLbConfig {
 /// Circuit breaker limits derived from the fleet's declared capacity. They bound a runaway edge; load shedding is left
 /// to the plan.
 ///
-/// Concurrency assumes two seconds per request (Little's law with a slow backend), and is never below Envoy's default
-/// of 1,024. The retry budget is half of the requests in flight, and at least half a second of the class's demand. That
+/// Concurrency assumes two seconds per request (Little's law with a slow backend), and is never below
+/// [`IN_FLIGHT_MIN`]. The retry budget is half of the requests in flight, and at least half a second of the class's demand. That
 /// is enough to retry everything a dead provider fails. It counts concurrent retries, so it hardly limits those of quick
 /// errors. Envoy has no budget for them alone, and a lower one would also refuse the retries that hide a cloud's death.
 ///
@@ -248,7 +247,7 @@ fn breakers(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> CircuitBreaker
         })
     };
     let by_capacity = cluster_rps.saturating_mul(SECONDS_PER_REQUEST).max(IN_FLIGHT_MIN);
-    let streams = service.upstream.max_streams.map_or(by_capacity.max(STREAMS_MIN), u64::from);
+    let streams = service.upstream.max_streams.map_or(by_capacity, u64::from);
     let requests = service.upstream.max_requests.map(u64::from);
     // TCP sessions always have the default priority.
     let default = if service.listener.settings.tcp { streams } else { requests.unwrap_or(by_capacity) };

@@ -20,7 +20,7 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
-    ClassIx, ClassSplit, Discovered, EndpointIx, Fleet, GroupIx, Name, Permitted, Plan, Revision, ServiceIx,
+    ClassIx, ClassSplit, Discovered, EndpointIx, Fleet, GroupIx, Millis, Name, Permitted, Plan, Revision, ServiceIx,
 };
 use tidegate_xds::server::{Resource, ResourceError};
 
@@ -69,6 +69,8 @@ struct ResourceCache {
     cell: Option<Name>,
     /// By class.
     permitted: Vec<Permitted>,
+    /// See [`Fleet::has_same_configuration`].
+    response_headers_timeouts: Vec<Option<Millis>>,
     /// In the order of [`Profile::all`].
     profiles: Vec<ProfileCache>,
     index: FleetIndex,
@@ -215,6 +217,7 @@ impl Encoder {
             fleet: fleet.revision,
             cell: fleet.local_cell.clone(),
             permitted: fleet.classes.iter().map(|class| class.permitted.clone()).collect(),
+            response_headers_timeouts: fleet.response_headers_timeouts().collect(),
             profiles,
             index,
             checks,
@@ -374,6 +377,7 @@ impl ResourceCache {
     fn is_for(&self, fleet: &Fleet) -> bool {
         self.fleet == fleet.revision
             && self.cell == fleet.local_cell
+            && fleet.response_headers_timeouts().eq(self.response_headers_timeouts.iter().copied())
             && self.permitted.iter().eq(fleet.classes.iter().map(|class| &class.permitted))
     }
 

@@ -9,6 +9,7 @@
 //!   match `a+b`. gRPC clients without a proxy skip such routes.
 //! - `timeout` runs from the end of the request to the end of the response. `idleTimeout` ends a request, stream or
 //!   WebSocket that passes no data in either direction. By default it never ends a request before its `timeout`.
+//! - Without `timeout`, `edge-proxy` limits the wait for response headers, and Envoy has only the idle timeout.
 //! - A redirect keeps the parts that it does not set, except that a new `scheme` with a new `hostname` drops the port.
 //! - `retries` is at most 8. `edge-proxy` retries a 508 only if `retryStatuses` lists it, because that status reports a
 //!   forwarding loop.

@@ -319,14 +319,14 @@ fn cluster_settings_match_the_benchmarked_values() {
 fn circuit_breakers_follow_fleet_capacity() {
     let mut fleet = fleet();
     for region in &mut fleet.regions {
-        region.capacity = tidegate_domain::MilliRps(2_000_000);
+        region.capacity = tidegate_domain::MilliRps(4_000_000);
     }
     let got = translate_group(&fleet, &plan(&fleet), EDGE_DE);
     let breakers = got.clusters[0].1.circuit_breakers.as_ref().expect("breakers");
     let all = &breakers.thresholds[0];
-    assert_eq!(all.max_requests.map(|v| v.value), Some(8000), "DE and NL, 2,000 req/s each, two seconds");
-    assert_eq!(breakers.thresholds[1].max_requests.map(|v| v.value), Some(10_000), "streams");
-    assert_eq!(breakers.per_host_thresholds[0].max_connections.map(|v| v.value), Some(2000 + 10_000));
+    assert_eq!(all.max_requests.map(|v| v.value), Some(16_000), "DE and NL, 4,000 req/s each, two seconds");
+    assert_eq!(breakers.thresholds[1].max_requests.map(|v| v.value), Some(16_000), "streams");
+    assert_eq!(breakers.per_host_thresholds[0].max_connections.map(|v| v.value), Some(4000 + 16_000));
     let budget = all.retry_budget.as_ref().expect("a budget");
     assert_eq!(budget.min_retry_concurrency.map(|v| v.value), Some(150), "half a second of 300 req/s");
 }

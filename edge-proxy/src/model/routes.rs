@@ -52,8 +52,10 @@ pub(crate) struct Forward {
     pub(crate) cluster: String,
     /// Empty if the route has no weights.
     pub(crate) weighted_clusters: Vec<WeightedCluster>,
-    /// Timeout for the whole request, if any.
+    /// The time from the end of the request to the end of the response, if there is a limit.
     pub(crate) timeout: Option<Duration>,
+    /// The time from the end of the request to the response's headers, over all attempts. gRPC calls do not have it.
+    pub(crate) response_headers_timeout: Option<Duration>,
     /// The longest time without data in either direction, if there is a limit.
     pub(crate) idle_timeout: Option<Duration>,
     /// Timeout for the response headers of one attempt.
@@ -70,6 +72,13 @@ pub(crate) struct Forward {
     pub(crate) new_path: Option<PathEdit>,
     pub(crate) request_headers: HeaderEdits,
     pub(crate) response_headers: HeaderEdits,
+}
+
+impl Forward {
+    /// Whether it has `timeout: none`, so that its requests may wait and stay open for any time.
+    pub(crate) fn is_for_streams(&self) -> bool {
+        self.timeout.is_none() && self.response_headers_timeout.is_none()
+    }
 }
 
 /// A response that the edge sends without contacting a backend.
@@ -438,6 +447,7 @@ fn forward(
         weighted_clusters,
         idle_timeout: idle_timeout(action, timeout),
         timeout: (!timeout.is_zero()).then_some(timeout),
+        response_headers_timeout: response_headers_timeout(route)?,
         is_stream: action.priority == RoutingPriority::High as i32,
         websocket: action.upgrade_configs.iter().any(websocket),
         per_try_timeout: duration(policy.and_then(|p| p.per_try_timeout.as_ref())).filter(|d| !d.is_zero()),
@@ -453,6 +463,14 @@ fn forward(
         )?,
         response_headers: edits::headers(&route.response_headers_to_add, &route.response_headers_to_remove)?,
     })
+}
+
+fn response_headers_timeout(route: &pb::Route) -> Result<Option<Duration>, InvalidResourceError> {
+    let Some(stated) = text(route.metadata.as_ref(), metadata::RESPONSE_HEADERS_TIMEOUT) else { return Ok(None) };
+    match stated.parse::<u32>() {
+        Ok(ms) => Ok(Some(Duration::from_millis(ms.into()))),
+        Err(_) => refused(format!("`{stated}` is no number of milliseconds")),
+    }
 }
 
 /// The route's idle timeout. If it states none, the default never ends a request before its `timeout` does.

@@ -38,7 +38,12 @@ impl Blame {
     }
 }
 
-/// The silence after which a response on this route has hung. `None` on a route for streams.
+/// Whether a response may stay open for days. Its endpoint is then judged by its start, and its duration is no latency.
+pub(super) fn is_stream(route: &Forward, is_message_stream: bool) -> bool {
+    route.is_for_streams() || (is_message_stream && route.timeout.is_none())
+}
+
+/// The silence after which a response on this route has hung. `None` if the route lets responses take any time.
 pub(super) fn silence_max(route: &Forward) -> Option<Duration> {
     let limit = HUNG_AFTER.min(route.timeout? / 2);
     Some(route.idle_timeout.map_or(limit, |idle_timeout| idle_timeout.min(limit)))

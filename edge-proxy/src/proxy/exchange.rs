@@ -78,7 +78,7 @@ pub(super) struct Exchange<'a> {
     pub(super) attempt: &'a mut Attempt,
     pub(super) upstream: Upstream,
     upload: Upload,
-    /// When the route's timeout expires, once it has started.
+    /// When the route's timeout, or its wait for response headers, expires. Both start when the request is sent.
     pub(super) deadline: Option<Instant>,
     /// When the backend must have responded, or have read the queued part of the body.
     attempt_deadline: Option<Instant>,
@@ -188,6 +188,9 @@ impl<'a> Exchange<'a> {
             return http1_write::within(Some(STREAM_IDLE_MAX), write).await.map_err(|_| Stop::Client);
         }
         self.may_pause = blame::is_message_stream(&head);
+        if self.route.timeout.is_none() {
+            self.deadline = None;
+        }
         let mut task = HttpTask::Header(head, end);
         loop {
             let is_last = task.is_end();
@@ -278,7 +281,7 @@ impl<'a> Exchange<'a> {
     /// Whether the client has closed its sending side, and probably still reads.
     fn awaits_response_half_closed(&self) -> bool {
         // A client that closes a stream after its first bytes has left, and no timeout would end that stream.
-        let is_open_stream = self.responding && self.route.timeout.is_none();
+        let is_open_stream = self.responding && blame::is_stream(self.route, self.may_pause);
         self.is_half_closed() && !is_open_stream && self.last_upload.elapsed() < HALF_CLOSE_WITHIN
     }
 
@@ -370,7 +373,15 @@ impl<'a> Exchange<'a> {
         if self.responding {
             self.attempt_deadline = None;
         }
-        self.deadline = self.deadline.or(self.route.timeout.map(|limit| now + limit));
+        self.deadline = self.deadline.or(self.time_limit().map(|limit| now + limit));
+    }
+
+    /// How long the backend has, now that the request is sent.
+    fn time_limit(&self) -> Option<Duration> {
+        // A gRPC server sends its headers with its first message, and the call carries a deadline of its own.
+        let awaits_headers = !self.responding && !record::is_grpc(self.session.req_header());
+        let headers_limit = if awaits_headers { self.route.response_headers_timeout } else { None };
+        self.route.timeout.or(headers_limit)
     }
 }
 

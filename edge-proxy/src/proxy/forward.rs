@@ -10,7 +10,7 @@
 //! A backend that closes the connection without responding causes a 502, where Envoy sends 503.
 
 use super::attempt::{Admission, Attempt, RetryPermit};
-use super::blame::Blame;
+use super::blame::{self, Blame};
 use super::cors;
 use super::exchange::{Exchange, STREAM_IDLE_MAX, Stop};
 use super::headers::{self, SessionKey};
@@ -153,8 +153,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         if is_first_attempt {
             cluster.localities[locality].meters.picked.inc();
         }
-        let has_no_timeout = self.route.timeout.is_none();
-        Ok(Attempt::begin(shared, cluster, locality, host, has_no_timeout, self.permit.take()))
+        Ok(Attempt::begin(shared, cluster, locality, host, self.route.is_stream, self.permit.take()))
     }
 
     async fn attempt(&mut self, session: &mut ServerSession, attempt: &mut Attempt) -> Result<Step, LocalReply> {
@@ -175,8 +174,11 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         };
         let status = head.status.as_u16();
         exchange.attempt.meters().answered(status);
-        // A stream may stay open for days, so its endpoint is judged by its start.
-        let is_judged_at_end = self.route.timeout.is_some();
+        let is_message_stream = blame::is_message_stream(&head);
+        let is_judged_at_end = !blame::is_stream(self.route, is_message_stream);
+        if !is_judged_at_end {
+            self.context.stream_began = Some(self.context.began.elapsed());
+        }
         if status < 500 {
             exchange.attempt.began_well();
             if !is_judged_at_end {
@@ -199,8 +201,9 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         }
         let relayed = exchange.relay_response(head, end, &self.context.response_headers).await;
         self.context.grpc_status = exchange.grpc_status;
-        // An error status has been counted already.
-        if status < 500 {
+        // An error status has been counted already. And every deploy cuts all open streams of messages at once, which
+        // would eject the endpoint that has just come back.
+        if status < 500 && (is_judged_at_end || !is_message_stream) {
             match relayed.map_err(|stop| exchange.blame(stop)) {
                 Err(Blame::Backend) => {
                     exchange.attempt.failed(shared);

@@ -41,7 +41,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tidegate_proto::backend_check;
 use tidegate_proto::reason;
 use tokio::sync::watch;
@@ -86,6 +86,8 @@ struct RequestContext<'a> {
     reason: Option<&'static str>,
     /// The backend began a response that is no stream, and then closed the connection or hung.
     is_broken_off: bool,
+    /// If the response is a stream, the time until its headers arrived.
+    stream_began: Option<Duration>,
     /// The status with which a backend ended a gRPC call.
     grpc_status: Option<u32>,
 }
@@ -153,6 +155,7 @@ impl Client {
             destination: None,
             reason: None,
             is_broken_off: false,
+            stream_began: None,
             grpc_status: None,
         };
         let action = self.route(&mut session, &mut context);

@@ -34,8 +34,9 @@ impl Client {
         // As in Envoy, a request whose client left before any response neither succeeds nor fails.
         if status != 0 && action.and_then(Action::class).is_some() {
             // The duration of a stream is how long its client stayed, which is not latency.
-            let has_timeout = matches!(action, Some(Action::Forward(route)) if route.timeout.is_some());
-            let took = if has_timeout && context.reason.is_none() { Some(took) } else { None };
+            let is_timed = matches!(action, Some(Action::Forward(route)) if !route.is_for_streams());
+            let latency = context.stream_began.unwrap_or(took);
+            let took = if is_timed && context.reason.is_none() { Some(latency) } else { None };
             let is_grpc_failure =
                 is_grpc(session.req_header()) && stated_grpc_status(session, context).is_some_and(is_server_fault);
             let is_failed = status >= 500 || is_grpc_failure || context.is_broken_off;
@@ -108,7 +109,7 @@ fn status(session: &ServerSession) -> u16 {
     session.response_written().map(|head| head.status.as_u16()).filter(|status| *status != 100).unwrap_or(0)
 }
 
-fn is_grpc(head: &RequestHeader) -> bool {
+pub(super) fn is_grpc(head: &RequestHeader) -> bool {
     let Some(content_type) = head.headers.get(header::CONTENT_TYPE) else { return false };
     matches!(content_type.as_bytes().strip_prefix(b"application/grpc"), Some([] | [b'+' | b';', ..]))
 }

@@ -213,3 +213,16 @@ async fn waiting_requests_send_nobody_to_another_region() {
     assert_gets(&edge, 16, 200).await;
     assert_eq!(standby.count(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn late_headers_are_not_retried_and_grpc_may_wait() {
+    let slow = Backend::start(BackendBehavior::Hang).await;
+    let server = Server::with_default_routes(&[aws(10_000, slow.address)], 300).await;
+    let (_state, edge) = fresh_edge(&server).await;
+    assert_eq!(get_eu(&edge).await.status, 504);
+    until("the request has arrived once", || async { slow.count() == 1 }).await;
+    assert_eq!(metric(&edge, &["retries_total"]).await, 0);
+    slow.set_behavior(BackendBehavior::Slow(900));
+    let call = [CLAIM, ("content-type", "application/grpc+proto")];
+    assert_eq!(send(public(&edge), "POST", "/x", &call, "a message").await.status, 200);
+}

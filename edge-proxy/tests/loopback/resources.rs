@@ -7,7 +7,7 @@ use envoy_types::pb::envoy::config::cluster::v3::{
 };
 use envoy_types::pb::envoy::config::core::v3::{
     Address, DataSource, HeaderValue, HeaderValueOption, HealthStatus, Http1ProtocolOptions, Locality, Metadata,
-    SocketAddress, address, data_source, socket_address,
+    RoutingPriority, SocketAddress, address, data_source, socket_address,
 };
 use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterLoadAssignment, Endpoint, LbEndpoint, LocalityLbEndpoints,
@@ -269,6 +269,7 @@ fn forwarding_routes(class: &str, select: &[HeaderMatcher], times: RouteTimeouts
             let action = message!(RouteAction {
                 cluster_specifier: Some(ClusterSpecifier::Cluster(class.to_owned())),
                 timeout: millis(times.timeout_ms),
+                priority: if times.timeout_ms == 0 { RoutingPriority::High } else { RoutingPriority::Default } as i32,
                 retry_policy: (times.retries > 0).then_some(policy),
                 upgrade_configs: if times.timeout_ms == 0 { vec![websocket()] } else { Vec::new() }
             });
@@ -276,6 +277,18 @@ fn forwarding_routes(class: &str, select: &[HeaderMatcher], times: RouteTimeouts
         }
     }
     all
+}
+
+/// The routes of `class` where none states a timeout, except that response headers must arrive within `headers_ms`.
+pub(crate) fn default_routes(name: &str, class: &str, headers_ms: u64) -> RouteConfiguration {
+    let mut config = routes(name, &[class], &[], RouteTimeouts { timeout_ms: 1, per_try_ms: 0, retries: 2 });
+    for route in &mut config.virtual_hosts[0].routes {
+        let Some(Action::Route(action)) = &mut route.action else { continue };
+        action.timeout = millis(0);
+        let limit = text(&headers_ms.to_string());
+        route.metadata = tidegate(vec![(metadata::CLASS, text(class)), (metadata::RESPONSE_HEADERS_TIMEOUT, limit)]);
+    }
+    config
 }
 
 pub(crate) fn refusal(class: Option<&str>, select: Vec<HeaderMatcher>, status: u32, why: &str) -> Route {

@@ -255,6 +255,15 @@ impl Server {
         server
     }
 
+    /// Like [`Self::with_timeouts`], with routes that limit only the wait for response headers.
+    pub(crate) async fn with_default_routes(localities: &[xds::TestLocality], headers_ms: u64) -> Self {
+        let server = Self::start().await;
+        server.payroll(localities);
+        server.set("public", &xds::default_routes("public", EU, headers_ms));
+        server.publish();
+        server
+    }
+
     pub(crate) fn set<M: prost::Message + prost::Name>(&self, name: &str, message: &M) {
         let resource = Resource::from_message(name, message).unwrap();
         self.resources.lock().unwrap().insert((resource.type_url(), name.to_owned()), resource);

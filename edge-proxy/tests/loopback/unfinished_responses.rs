@@ -125,3 +125,25 @@ async fn hang_counts_although_the_client_gives_up_first() {
     until("the request is reported as failed", || async { server.loads.requests() == (1, 1) }).await;
     until("the try is reported as failed", || async { server.loads.of("aws/eu-central-1").errors == 1 }).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn response_outlasts_the_wait_for_its_headers() {
+    let backend = UnfinishedBackend::start("application/zip", Sequel::Trickle).await;
+    let server = Server::with_default_routes(&[aws(10_000, backend.address)], 2_000).await;
+    let (_state, edge) = fresh_edge(&server).await;
+    let mut client = begin_response(&edge).await;
+    let ended = tokio::time::timeout(Duration::from_secs(3), client.read_to_end(&mut Vec::new())).await;
+    assert!(ended.is_err(), "the download was cut");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cut_event_streams_are_no_failure_by_default_but_cut_pages_are() {
+    for (content_type, failed) in [("text/event-stream", 0), ("text/html", 2)] {
+        let backend = UnfinishedBackend::start(content_type, Sequel::Close).await;
+        let server = Server::with_default_routes(&[aws(10_000, backend.address)], 60_000).await;
+        let (_state, edge) = fresh_edge(&server).await;
+        get_unfinished(&edge, 2).await;
+        until("the requests are reported", || async { server.loads.requests() == (2, failed) }).await;
+        until("the tries are reported", || async { server.loads.of("aws/eu-central-1").errors == failed }).await;
+    }
+}

@@ -375,7 +375,7 @@ async fn narrowing_step(
     let Ok((mut first, _)) = prepare(app, documents, model, options, steps).await else {
         return Ok(NarrowingStep::Inseparable);
     };
-    let is_whole = first.candidate.fleet.revision == command.candidate.fleet.revision
+    let is_whole = first.candidate.fleet.has_same_configuration(&command.candidate.fleet)
         && first.candidate.bundle.hash() == command.candidate.bundle.hash();
     if is_whole {
         return Ok(NarrowingStep::Whole);

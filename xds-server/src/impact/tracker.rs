@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::{self as api, ImpactLine, ImpactPoint, Overload, RequestFigures};
 use tidegate_controller::{ClassLoad, Now};
-use tidegate_domain::{Fleet, Mono, Revision, UpstreamProtocol};
+use tidegate_domain::{Fleet, Mono, Revision, Route, UpstreamProtocol};
 use tidegate_incidents::impact::{
     ClassNames, Counts, EarlierOutages, FLEET, OverloadWatch, Period, RequestHistory, Selection, Window,
 };
@@ -24,7 +24,7 @@ const NAME_BYTES_MAX: usize = 256;
 struct Catalog {
     revision: Option<Revision>,
     services: ClassNames,
-    /// By class: whether it has a route without a timeout.
+    /// By class: whether it has a route with `timeout: none`.
     has_streams: BTreeMap<String, bool>,
     regions: BTreeSet<String>,
 }
@@ -34,7 +34,7 @@ impl Catalog {
         let mut catalog = Self { revision: Some(fleet.revision), ..Self::default() };
         for service in &fleet.services {
             let classes: Vec<String> = service.classes.iter().map(|class| fleet.class_name(*class)).collect();
-            let has_streams = service.routes.iter().any(|route| route.timeout.0 == 0);
+            let has_streams = service.routes.iter().any(Route::is_for_streams);
             catalog.has_streams.extend(classes.iter().map(|class| (class.clone(), has_streams)));
             catalog.services.insert(service.name.to_string(), classes);
         }

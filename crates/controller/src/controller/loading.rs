@@ -63,7 +63,7 @@ impl Controller {
         // A deny narrows the classes without a new revision, so equal revisions do not prove that the fleet is the
         // same.
         let unchanged = self.current.live.as_ref().is_some_and(|live| {
-            live.fleet.revision == fleet.revision && live.fleet.classes == fleet.classes && live.mask == mask
+            live.fleet.has_same_configuration(&fleet) && live.fleet.classes == fleet.classes && live.mask == mask
         });
         if !unchanged {
             let gaps = Arc::new(tidegate_planner::declared_gaps(&whole, &mask));

@@ -72,7 +72,7 @@ pub(crate) fn request_reload(
     } = command;
     let Candidate { fleet: whole, bundle, sources } = candidate;
     let fleet = own_part(&whole, &mask, cx.current.cell.as_deref());
-    if fleet.revision == live.fleet.revision && mask == live.mask {
+    if fleet.has_same_configuration(&live.fleet) && mask == live.mask {
         // Released CLIs choose the exit code of a dry run by the words "hold already".
         let message = format!("nothing to change: revision {} and its policy hold already", fleet.revision);
         return Ok(CommandAction::unchanged(message));

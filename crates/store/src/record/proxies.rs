@@ -22,8 +22,8 @@ mirror! {
     KeyPairFiles => w::KeyPairFiles { certificate_file, key_file }
     Route => w::Route { prefix, timeout as timeout_ms, per_try_timeout as per_try_timeout_ms, retries, options }
     RouteOptions => w::RouteOptions { exact, methods, headers, rewrite, redirect, max_body_bytes, backend,
-        weighted_backends, query_params, idle_timeout as idle_timeout_ms, cors, retry_statuses, retry_buffer_bytes;
-        request_headers, response_headers }
+        weighted_backends, query_params, idle_timeout as idle_timeout_ms, cors, retry_statuses, retry_buffer_bytes,
+        response_headers_timeout as response_headers_timeout_ms; request_headers, response_headers }
     RetryStatuses => w::RetryStatuses { codes }
     WeightedBackend => w::WeightedBackend { service, weight }
     QueryParam => w::HeaderMatch { name, value }
