@@ -149,6 +149,6 @@ impl Pool {
 }
 
 /// Whether a connection that was last used at `used_ms` is within the cluster's idle timeout.
-fn is_recent(cluster: &ClusterSpec, used_ms: u64, now_ms: u64) -> bool {
+pub(crate) fn is_recent(cluster: &ClusterSpec, used_ms: u64, now_ms: u64) -> bool {
     cluster.idle_timeout.is_none_or(|limit| Duration::from_millis(now_ms.saturating_sub(used_ms)) < limit)
 }

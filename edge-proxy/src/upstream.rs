@@ -59,13 +59,12 @@ impl Upstream {
     pub(crate) async fn connect(cluster: &Cluster, host: &Host, now_ms: u64) -> Option<Self> {
         let pool = &host.pool;
         let spec = &cluster.spec;
-        let http1 = |stream: Stream, reused| Self { session: Session::Http1(Http1Request::new(stream)), reused };
         let http2 = |connection, reused| Self { session: Session::Http2(connection, None), reused };
         let pooled = || {
             if spec.http2 {
                 pool.take_http2(spec, now_ms).map(|connection| http2(connection, true))
             } else {
-                pool.take_http1(spec, now_ms).map(|stream| http1(stream, true))
+                pool.take_http1(spec, now_ms).map(Self::resume)
             }
         };
         if let Some(upstream) = pooled() {
@@ -73,7 +72,7 @@ impl Upstream {
         }
         let open = async {
             if !spec.http2 {
-                return Some(http1(Box::new(open_transport(cluster, host).await?), false));
+                return Self::open(cluster, host).await;
             }
             // One request at a time opens a connection. Those that waited for it then find it in the pool.
             let _opening = pool.opening.lock().await;
@@ -87,14 +86,32 @@ impl Upstream {
         Box::pin(timeout(spec.connect_timeout, open)).await.ok()?
     }
 
-    /// Returns an HTTP/1.1 connection to the pool. The exchange must be complete.
-    pub(crate) async fn release(self, cluster: &Cluster, host: &Host, now_ms: u64) {
-        let Session::Http1(request) = self.session else { return };
-        let Some(mut session) = request.into_session() else { return };
+    /// Opens a connection to `host` that no other request shares.
+    pub(crate) async fn connect_privately(cluster: &Cluster, host: &Host) -> Option<Self> {
+        Box::pin(timeout(cluster.spec.connect_timeout, Self::open(cluster, host))).await.ok()?
+    }
+
+    async fn open(cluster: &Cluster, host: &Host) -> Option<Self> {
+        let transport = open_transport(cluster, host).await?;
+        let session = if cluster.spec.http2 {
+            Session::Http2(Multiplexed::start(transport).await.ok()?, None)
+        } else {
+            Session::Http1(Http1Request::new(Box::new(transport)))
+        };
+        Some(Self { session, reused: false })
+    }
+
+    /// Sends another request on a connection from [`Self::into_reusable`].
+    pub(crate) fn resume(stream: Stream) -> Self {
+        Self { session: Session::Http1(Http1Request::new(stream)), reused: true }
+    }
+
+    /// The HTTP/1.1 connection, if another request may follow on it. The exchange must be complete.
+    pub(crate) async fn into_reusable(self) -> Option<Stream> {
+        let Session::Http1(request) = self.session else { return None };
+        let mut session = request.into_session()?;
         session.respect_keepalive();
-        if let Some(stream) = session.reuse().await {
-            host.pool.put_http1(&cluster.spec, stream, now_ms);
-        }
+        session.reuse().await
     }
 
     /// Sends the request line and headers. `head` must have an origin-form target and a `Host` header.

@@ -111,6 +111,8 @@ pub mod request {
     pub const IDLE_DEFAULT_MS: u64 = 300_000;
     /// On a route with a longer timeout, the idle timeout exceeds it by this much, so that the route's expires first.
     pub const IDLE_MARGIN_MS: u64 = 1_000;
+    /// The schemes of `Authorization` with which a backend may sign in the connection, and not just the request.
+    pub const CONNECTION_SCHEMES: [&str; 2] = ["ntlm", "negotiate"];
     /// The pattern of a route that replaces the whole path.
     pub const WHOLE_PATH: &str = "^.+$";
     /// Starts the name of every route of a withdrawn edge. A request on such a route ends its client's connection.
@@ -123,6 +125,8 @@ pub mod extensions {
     pub const CHAINED_HOPS: &str = "envoy.http.original_ip_detection.xff";
     pub const ROUTER: &str = "envoy.filters.http.router";
     pub const BUFFER: &str = "envoy.filters.http.buffer";
+    /// Keeps the backend connections that a client has signed in to that client.
+    pub const PRIVATE_CONNECTIONS: &str = "envoy.filters.http.set_filter_state";
     pub const JWT: &str = "envoy.filters.http.jwt_authn";
     pub const JWT_TYPE: &str = "type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication";
     /// The key under which the [`JWT`] filter's metadata holds a verified token's claims.

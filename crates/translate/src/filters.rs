@@ -1,4 +1,4 @@
-//! Envoy's HTTP filters and other extensions: the router, token verification, body limits and connection recycling.
+//! Envoy's HTTP filters and other extensions: the router, token verification, body limits and the reuse of connections.
 
 use crate::body_limit;
 use crate::tokens::{self, TokenKeys};
@@ -21,8 +21,10 @@ use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
 use envoy_types::pb::google::protobuf::Any;
 use serde_json::json;
 use tidegate_domain::{EnvoyFilter, Service};
-use tidegate_proto::extensions::{BUFFER, CLIENT_NAMES, EARLY_MUTATION_TYPE, JWT, ROUTER};
-use tidegate_proto::request::{CLIENT_NAMES_HEADER, RECYCLING_ROUTE_PREFIX, RESERVED_HEADER_PREFIXES};
+use tidegate_proto::extensions::{BUFFER, CLIENT_NAMES, EARLY_MUTATION_TYPE, JWT, PRIVATE_CONNECTIONS, ROUTER};
+use tidegate_proto::request::{
+    CLIENT_NAMES_HEADER, CONNECTION_SCHEMES, RECYCLING_ROUTE_PREFIX, RESERVED_HEADER_PREFIXES,
+};
 use tidegate_xds::message;
 use tidegate_xds::typed_struct;
 
@@ -47,8 +49,33 @@ pub(crate) fn chain(services: &[&Service], own: &[EnvoyFilter]) -> Vec<HttpFilte
         filters.push(message!(HttpFilter { disabled: true, ..buffer }));
         filters.push(built_in_script(&body_limit::script()));
     }
+    filters.push(private_connections());
     filters.push(http_filter(ROUTER, any(&router())));
     filters
+}
+
+/// Gives the requests that use NTLM or Negotiate a connection pool for each client. A backend takes every later request
+/// on such a connection for the user who signed in.
+///
+/// Envoy keeps a pool for each value of a hashable object that is shared with the upstream connection. The value has the
+/// client's address too, because a gateway sends many clients' requests on one connection.
+fn private_connections() -> HttpFilter {
+    const SENT: &str = "request.headers['authorization']";
+    let schemes = CONNECTION_SCHEMES.join("|");
+    let signs_in = format!(r"'authorization' in request.headers && {SENT}.matches(r'(?i)(^|,)[ \t]*({schemes})')");
+    let if_signing_in = |value: &str| format!("%CEL({signs_in} ? {value} : '')%");
+    // Envoy's CEL cannot join strings, and it would hash two objects in either order.
+    let address_and_space = if_signing_in(r"re.extract(source.address, '(.+)', r'\1 ')");
+    let client = address_and_space + &if_signing_in("connection.id");
+    let object = json!({
+        "object_key": "tidegate.signed_in_client",
+        "factory_key": "envoy.hashable_string",
+        "format_string": { "text_format_source": { "inline_string": client } },
+        "skip_if_empty": true,
+        "shared_with_upstream": "ONCE",
+    });
+    let type_url = "type.googleapis.com/envoy.extensions.filters.http.set_filter_state.v3.Config";
+    http_filter(PRIVATE_CONNECTIONS, typed_struct::encode(type_url, &json!({ "on_request_headers": [object] })))
 }
 
 /// Ends the client's connection after a request on a route that is marked for it: with `Connection: close` on HTTP/1,

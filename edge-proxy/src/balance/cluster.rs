@@ -317,6 +317,16 @@ impl Cluster {
         self.has_capacity(host).then(|| (at, Arc::clone(host)))
     }
 
+    /// The locality of `host`, if a new request could go to that host now.
+    pub(crate) fn serving_locality_of(&self, host: &Arc<Host>) -> Option<usize> {
+        let shares = self.shares.load();
+        if host.is_ejected() && !shares.fail_open {
+            return None;
+        }
+        let mut serving = shares.ranges.iter().map(|(_, locality)| *locality);
+        serving.find(|locality| self.localities[*locality].hosts.iter().any(|own| Arc::ptr_eq(own, host)))
+    }
+
     /// How long the servers have said that the endpoint is down. Zero if they do not.
     pub(crate) fn down_time(&self, host: &Host) -> Duration {
         self.down_since.get(&host.address).map_or(Duration::ZERO, Instant::elapsed)

@@ -34,6 +34,7 @@ const KNOWN_EXTENSIONS: &[&str] = &[
     extensions::JWT,
     extensions::BUFFER,
     extensions::CORS,
+    extensions::PRIVATE_CONNECTIONS,
     ADDRESS_FILTER,
     CLIENT_RATE_FILTER,
     CLASS_RATE_FILTER,

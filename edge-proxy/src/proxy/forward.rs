@@ -15,9 +15,10 @@ use super::cors;
 use super::exchange::{Exchange, STREAM_IDLE_MAX, Stop};
 use super::headers::{self, SessionKey};
 use super::http1_write;
+use super::private_connection::{self, PrivateConnection};
 use super::tunnel::Tunnel;
 use super::{Client, Ending, LocalReply, RequestContext};
-use crate::balance::{Cluster, Outcome, PickError, TriedUpstreams, pick_cluster};
+use crate::balance::{Cluster, Host, Outcome, PickError, TriedUpstreams, pick_cluster};
 use crate::model::Forward;
 use crate::retry::{self, Failure};
 use crate::upstream::Upstream;
@@ -40,6 +41,10 @@ pub(super) struct Forwarding<'a, 'r> {
     session_key: Option<SessionKey>,
     /// A body of unknown length on a route with a size limit, which is read before any of it is sent.
     whole_body: Option<Bytes>,
+    /// The request may sign in its connection, which must then serve no other client.
+    signs_in: bool,
+    /// The client's own connection to the endpoint that was picked for the next attempt.
+    private_stream: Option<Stream>,
     tried: TriedUpstreams,
     retries: u32,
     /// The part of `retries` that followed an error response.
@@ -68,6 +73,8 @@ impl<'a, 'r> Forwarding<'a, 'r> {
             cluster_name: &route.cluster,
             session_key: None,
             whole_body: None,
+            signs_in: false,
+            private_stream: None,
             tried: TriedUpstreams::default(),
             retries: 0,
             error_retries: 0,
@@ -81,6 +88,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         let added = &mut self.context.request_headers;
         let expects_continue =
             headers::prepare_request(session, added, self.route, &self.client.peer, self.context.trusted)?;
+        self.signs_in = private_connection::signs_in(session.req_header());
         if let Some(affinity) = &self.route.affinity {
             self.session_key = headers::session_key(session.req_header(), added, affinity);
         }
@@ -115,7 +123,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         let has_waited = expects_continue || self.whole_body.is_some();
         let mut cluster = if has_waited { self.cluster()? } else { Arc::clone(&admission.cluster) };
         loop {
-            let mut attempt = self.pick(cluster)?;
+            let mut attempt = self.pick(session, cluster)?;
             match self.attempt(session, &mut attempt).await? {
                 Step::Retry => cluster = self.cluster()?,
                 Step::Finished(ending) => return Ok(ending),
@@ -135,13 +143,10 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         })
     }
 
-    fn pick(&mut self, cluster: Arc<Cluster>) -> Result<Attempt, LocalReply> {
+    fn pick(&mut self, session: &ServerSession, cluster: Arc<Cluster>) -> Result<Attempt, LocalReply> {
         let shared = &self.client.shared;
         let is_first_attempt = self.tried.hosts.is_empty();
-        let sticky = match &self.session_key {
-            Some(key) if is_first_attempt => cluster.pick_for_session(&key.value),
-            Some(_) | None => None,
-        };
+        let sticky = if is_first_attempt { self.pick_for_client(session, &cluster) } else { None };
         let picked = match sticky {
             Some(picked) => Ok(picked),
             None => cluster.pick(&self.tried),
@@ -156,10 +161,50 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         Ok(Attempt::begin(shared, cluster, locality, host, self.route.is_stream, self.permit.take()))
     }
 
+    /// The endpoint at which the client has signed in, or else the one of its session.
+    fn pick_for_client(&mut self, session: &ServerSession, cluster: &Cluster) -> Option<(usize, Arc<Host>)> {
+        // Nothing signs in an HTTP/2 connection, so whoever sends on one may mix the requests of several users.
+        let may_be_signed_in = self.signs_in || !session.is_http2();
+        if may_be_signed_in
+            && let Some(kept) =
+                self.client.private_connection.take(self.context.client_address, cluster, &self.client.shared)
+            && let Some(locality) = cluster.serving_locality_of(&kept.host)
+        {
+            self.private_stream = Some(kept.stream);
+            return Some((locality, kept.host));
+        }
+        cluster.pick_for_session(&self.session_key.as_ref()?.value)
+    }
+
+    async fn connect(&mut self, attempt: &Attempt) -> Option<Upstream> {
+        match self.private_stream.take() {
+            Some(stream) => Some(Upstream::resume(stream)),
+            None if self.signs_in => Upstream::connect_privately(&attempt.cluster, &attempt.host).await,
+            None => Upstream::connect(&attempt.cluster, &attempt.host, attempt.began_ms).await,
+        }
+    }
+
+    /// Keeps the connection of a complete exchange for a later request.
+    async fn release(&self, upstream: Upstream, attempt: &Attempt, is_private: bool) {
+        let Some(stream) = upstream.into_reusable().await else { return };
+        let used_ms = self.client.shared.now_ms();
+        if !is_private {
+            return attempt.host.pool.put_http1(&attempt.cluster.spec, stream, used_ms);
+        }
+        self.client.private_connection.put(PrivateConnection {
+            client_address: self.context.client_address,
+            spec: Arc::clone(&attempt.cluster.spec),
+            host: Arc::clone(&attempt.host),
+            stream,
+            used_ms,
+        });
+    }
+
     async fn attempt(&mut self, session: &mut ServerSession, attempt: &mut Attempt) -> Result<Step, LocalReply> {
         let shared = &self.client.shared;
         self.context.destination = Some(attempt.destination());
-        let Some(upstream) = Upstream::connect(&attempt.cluster, &attempt.host, attempt.began_ms).await else {
+        let is_private = self.signs_in || self.private_stream.is_some();
+        let Some(upstream) = self.connect(attempt).await else {
             return self.retry_or_fail(session, attempt, Failure::Connect);
         };
         let mut exchange = Exchange::new(shared, self.route, session, attempt, upstream, self.deadline);
@@ -222,7 +267,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
             });
         }
         if complete {
-            upstream.release(&attempt.cluster, &attempt.host, shared.now_ms()).await;
+            self.release(upstream, attempt, is_private).await;
         }
         Ok(Step::Finished(match relayed {
             Ok(()) => Ending::Complete,

@@ -14,6 +14,7 @@ mod headers;
 mod http1_write;
 mod limits;
 pub(crate) mod pipe;
+mod private_connection;
 mod record;
 mod reply;
 mod request;
@@ -37,6 +38,7 @@ use pingora::apps::{HttpServerApp, HttpServerOptions, ReusedHttpStream};
 use pingora::http::ResponseHeader;
 use pingora::protocols::http::v2::server::{H2Options, default_h2_options};
 use pingora::protocols::http::{ReusableHttpStream, ServerSession};
+use private_connection::PrivateSlot;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -59,6 +61,7 @@ pub(crate) struct Client {
     options: HttpServerOptions,
     /// Set on an HTTP/2 connection. Pingora sends GOAWAY when the value changes.
     go_away: Option<watch::Sender<bool>>,
+    private_connection: PrivateSlot,
 }
 
 /// The facts about one request that its head does not hold.
@@ -110,7 +113,16 @@ impl Client {
     ) -> Self {
         let mut options = HttpServerOptions::default();
         options.h2_idle_timeout = Some(accepted.idle_timeout);
-        Self { shared, listener, accepted, peer, is_excess: false, options, go_away: None }
+        Self {
+            shared,
+            listener,
+            accepted,
+            peer,
+            is_excess: false,
+            options,
+            go_away: None,
+            private_connection: PrivateSlot::default(),
+        }
     }
 
     /// The listener's latest settings. If it has become a TCP listener, this connection is about to be closed.

@@ -1,8 +1,11 @@
 //! An application's own errors reach no more users and backends than they must.
 
-use super::{EXTRA, Proxies, get, send};
+use super::{Connection, EXTRA, Proxies, get, send};
 use anyhow::{Result, ensure};
+use std::time::Duration;
+use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::until_value;
+use tokio::io::AsyncReadExt;
 
 const SERVICE: &str = r#"
 apiVersion: tidegate/v1
@@ -84,4 +87,21 @@ async fn new_refusals_need_approval() -> Result<()> {
     let status = proxies.testbed.tidegate(&["status"])?;
     ensure!(status.contains("got 4xx"), "{status}");
     Ok(())
+}
+
+/// The two fleets have the same revision, so this fails wherever a server compares only that.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stating_a_timeout_of_15_seconds_is_a_change() -> Result<()> {
+    let Some(proxies) = Proxies::with(super::defaults::SERVICE, &[("front", "front")]).await? else { return Ok(()) };
+    proxies.apply(EXTRA, ("{ prefix: / }", "{ prefix: /, timeout: 15s }"), &["--at-once"])?;
+    proxies.testbed.await_acks(2).await?;
+    let cut = proxies.at("front").map(|(proxy, address)| async move {
+        let mut events = Connection::open(address).await?;
+        ensure!(events.send(&get("/slow/events", "host: app")).await?.status == 200);
+        let ended =
+            tokio::time::timeout(Duration::from_secs(15) + TIMEOUT, events.0.read_to_end(&mut Vec::new())).await;
+        ensure!(ended.is_ok(), "{proxy} keeps the stream open");
+        Ok(())
+    });
+    futures::future::try_join_all(cut).await.map(drop)
 }

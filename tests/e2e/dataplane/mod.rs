@@ -9,6 +9,7 @@ mod browser;
 mod certificates;
 #[cfg(feature = "slow")]
 mod check_options;
+mod defaults;
 mod echo;
 #[cfg(feature = "slow")]
 mod gateway_api;

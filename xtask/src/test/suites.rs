@@ -32,6 +32,7 @@ const SUITES: &[Suite] = &[
         packages: &[END_TO_END],
         modules: &["dataplane", "edge", "outlier", "residency", "signed_reports", "tls"],
         also_by_default: &[
+            "dataplane::defaults::ordinary_requests_need_no_setting",
             "dataplane::residency::requests_are_treated_alike_and_no_spelling_of_eu_reaches_belgium",
             "edge::a_drain_reweights_a_real_envoy_and_loses_nothing",
         ],
