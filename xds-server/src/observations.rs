@@ -146,9 +146,8 @@ fn endpoints<'a>(
     load: &'a ClusterLoad,
 ) -> impl Iterator<Item = EndpointLoad> + 'a {
     load.localities.iter().flat_map(|l| &l.endpoints).filter_map(|e| {
-        let (timed, took) = times(&e.metrics);
         let endpoint = addresses.endpoint(&load.cluster, e.address)?;
-        Some(EndpointLoad { endpoint, issued: e.issued, errors: e.errors, timed, took })
+        Some(EndpointLoad { endpoint, issued: e.issued, errors: e.errors })
     })
 }
 

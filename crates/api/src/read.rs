@@ -243,7 +243,7 @@ pub struct FindingLine {
     pub kind: String,
     /// The subject, such as `aws-1` or `from edge-de to aws/us-east-1`.
     pub name: String,
-    /// `cut off`, `cut` (partitioned), `in trouble` (impaired), `failing`, `erring` (returning errors) or `slow`.
+    /// `cut off`, `cut` (partitioned), `in trouble` (impaired), `failing` or `erring` (returning errors).
     pub finding: String,
     /// Time in this state, in milliseconds.
     pub for_ms: u64,

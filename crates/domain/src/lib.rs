@@ -125,7 +125,7 @@ pub use units::{Bps, BpsError, MilliRps, PicoDollars, apportion};
 pub use upstream::{Affinity, UpstreamProtocol, UpstreamSettings, UpstreamTls, VerifiedTls};
 pub use verdict::{
     ApiCause, ApiImpairment, CutOffCause, CutOffProber, Diversion, EdgeVerdict, EndpointHealth, Finding,
-    FollowedFailure, Health, LowVisibility, Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Slowness,
-    Subject, SuspectedPath, Verdict, Vote, VoteKind, user_path_message,
+    FollowedFailure, Health, LowVisibility, Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Subject,
+    SuspectedPath, Verdict, Vote, VoteKind, user_path_message,
 };
 pub use volumes::{BackupLocation, ClusterStorage, Fencing, ObjectStore, VolumeSettings, VolumeSite};

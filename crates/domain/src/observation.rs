@@ -176,14 +176,6 @@ pub struct TrafficStats {
     pub issued: u64,
     /// Requests that failed.
     pub errors: u64,
-    /// Edges with an error rate below [`Self::DEGRADED_RATE`] whose successful requests were [slow](Self::is_slow).
-    pub slow: u32,
-    /// Successful requests timed by the slow edges.
-    pub slow_requests: u64,
-    /// Total duration of those requests.
-    pub slow_duration: Millis,
-    /// Baseline duration for the same number of requests.
-    pub slow_baseline: Millis,
 }
 impl TrafficStats {
     pub const WINDOW: Millis = Millis(5_000);
@@ -199,18 +191,6 @@ impl TrafficStats {
     pub const DEGRADED_RATE: Bps = Bps::clamped(500);
     /// Error rate at which a location counts as failing.
     pub const FAILING_RATE: Bps = Bps::clamped(5_000);
-
-    /// A location is slow above this multiple of its baseline latency, subject to [`Self::SLOW_FLOOR`].
-    pub const SLOW_FACTOR: u64 = 3;
-    /// Minimum increase over the baseline latency that counts as slow.
-    pub const SLOW_FLOOR: Millis = Millis(50);
-
-    /// Whether a mean latency is slow compared with the baseline. Both are in microseconds.
-    #[must_use]
-    pub fn is_slow(mean_us: u64, baseline_us: u64) -> bool {
-        mean_us > baseline_us.saturating_mul(Self::SLOW_FACTOR)
-            && mean_us > baseline_us.saturating_add(Self::SLOW_FLOOR.0.saturating_mul(1_000))
-    }
 
     /// Whether an endpoint has significantly more errors than its siblings' error rate predicts: five standard
     /// deviations above the expected count. If the siblings have no errors, this requires at least five. Each
@@ -296,7 +276,7 @@ pub struct Observations {
     pub measured_load: Vec<(ClassIx, GroupIx, MilliRps)>,
     /// Edge request statistics by service, region and group, excluding the endpoints in `endpoints`.
     pub traffic: Vec<TrafficStats>,
-    /// Edge request statistics, by endpoint and group, for failing or slow endpoints whose siblings are healthy.
+    /// Edge request statistics, by endpoint and group, for failing endpoints whose siblings are healthy.
     pub endpoints: Vec<EndpointTraffic>,
     /// Current or recent outliers whose site has stopped answering requests, sorted.
     pub needed_outliers: Vec<EndpointIx>,

@@ -9,7 +9,7 @@ use crate::mask::MoveKind;
 use crate::pods::{PoolProblem, PoolReport};
 use crate::time::Millis;
 use crate::units::{Bps, MilliRps};
-use crate::verdict::{Health, Slowness, Subject};
+use crate::verdict::{Health, Subject};
 
 /// The reason for a region's share of traffic, or for a delayed move.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,8 +29,6 @@ pub enum Reason {
     Unreachable { failing: u16, near: u16, healthy: u16, elsewhere: u16 },
     /// Of the `edges` that sent the region enough real requests, `affected` see errors. `rate` is the error rate.
     RequestErrors { affected: u32, edges: u32, rate: Bps },
-    /// Of the `edges` that sent the region enough real requests, `affected` see high latency.
-    Slow { affected: u32, edges: u32, slowness: Slowness },
     /// For `affected` of the `eligible` probers, the health check passes but the user path fails or is slow.
     UserPath { affected: u16, eligible: u16 },
     /// The region has recovered, but must stay healthy for the time `left`.

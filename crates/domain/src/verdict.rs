@@ -204,16 +204,7 @@ pub struct LowVisibility {
     pub until: Option<Mono>,
 }
 
-/// The latency that edges measure for a slow region.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Slowness {
-    /// Mean latency of successful requests.
-    pub mean: Millis,
-    /// The region's baseline latency.
-    pub baseline: Millis,
-}
-
-/// A passive health check failure: edges see a service in one region as slow, degraded or failing on real requests,
+/// A passive health check failure: edges see a service in one region as degraded or failing on real requests,
 /// regardless of what probers see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PassiveFailure {
@@ -233,8 +224,6 @@ pub struct PassiveFailure {
     pub edges: u32,
     /// The error rate of their requests.
     pub rate: Bps,
-    /// Set if the failure is due to latency rather than errors.
-    pub slowness: Option<Slowness>,
 }
 
 /// An endpoint that fails passive health checks while its siblings are healthy. Only this endpoint is ejected.
@@ -284,8 +273,6 @@ pub struct FollowedFailure {
     pub origin_rate: Bps,
     /// The error rate in the new region.
     pub rate: Bps,
-    /// The problem that followed is latency rather than errors.
-    pub slow: bool,
 }
 
 /// The evidence that a provider's API is impaired.

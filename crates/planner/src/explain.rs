@@ -287,11 +287,8 @@ fn unfit(cx: &PlanningContext, split: usize, region: RegionIx, health: Health) -
     // A region that fails passive checks but is too large to evacuate at once is Degraded on the same evidence.
     let explains = |f: &PassiveFailure| f.health == health || (f.health == Health::Down && health == Health::Degraded);
     let failure = failure.filter(|f| explains(f) && !cx.region_is_down(region));
-    if let Some(&PassiveFailure { affected, edges, rate, slowness, .. }) = failure {
-        return match slowness {
-            Some(slowness) => Reason::Slow { affected, edges, slowness },
-            None => Reason::RequestErrors { affected, edges, rate },
-        };
+    if let Some(&PassiveFailure { affected, edges, rate, .. }) = failure {
+        return Reason::RequestErrors { affected, edges, rate };
     }
     if health == Health::Degraded
         && let Some(reason) = by_user_path(cx, service, region)

@@ -236,10 +236,6 @@ fn healthy_receiver_fails_if_most_of_its_requests_do() {
             succeeding: 0,
             issued: 100,
             errors,
-            slow: 0,
-            slow_requests: 0,
-            slow_duration: Millis(0),
-            slow_baseline: Millis(0),
         });
         assert_eq!(case.findings(), vec![(ItemKind::Receivers, Unprotected); findings]);
     }

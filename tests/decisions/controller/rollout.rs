@@ -83,7 +83,7 @@ fn errors_of_the_canary_edge_make_a_swept_endpoint_a_suspect() {
     assert!(w.suspects.is_empty());
 
     let edge = running_canary(&w).unwrap().edge;
-    let row = EndpointLoad { endpoint: swept, issued: 5, errors: 5, timed: 0, took: Millis(0) };
+    let row = EndpointLoad { endpoint: swept, issued: 5, errors: 5 };
     let endpoints = EndpointLoads { revision: w.fleet().revision, rows: vec![row] };
     let report = LoadEvent::Reported { edge, group: "edge-de".to_owned(), stream: 1, classes: Vec::new(), endpoints };
     w.feed(vec![Input::Load(report)]);

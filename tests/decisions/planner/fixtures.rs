@@ -18,7 +18,7 @@ pub(crate) fn mutation_runner(cases: u32, max_shrink_iters: u32) -> TestRunner {
     TestRunner::new_with_rng(config.clone(), TestRng::deterministic_rng(config.rng_algorithm))
 }
 
-/// A group's statistics for the first service in a region, from each edge's (requests, failures). No edge is slow.
+/// A group's statistics for the first service in a region, from each edge's (requests, failures).
 pub(crate) fn edge_stats(region: RegionIx, group: GroupIx, edges: &[(u64, u64)]) -> TrafficStats {
     let rates = || edges.iter().filter(|e| e.0 > 0).map(|(issued, errors)| TrafficStats::rate(*issued, *errors));
     let count = |matches: fn(&Bps) -> bool| rates().filter(matches).count() as u32;
@@ -32,10 +32,6 @@ pub(crate) fn edge_stats(region: RegionIx, group: GroupIx, edges: &[(u64, u64)])
         succeeding: count(|rate| *rate < TrafficStats::FAILING_RATE),
         issued: edges.iter().map(|e| e.0).sum(),
         errors: edges.iter().map(|e| e.1).sum(),
-        slow: 0,
-        slow_requests: 0,
-        slow_duration: Millis(0),
-        slow_baseline: Millis(0),
     }
 }
 

@@ -10,5 +10,4 @@ spec:
   faults:
     - { at: 40s..50s, lasts: 40s, what: lies, of: any-endpoint, share: 100 % }
     - { at: 240s..250s, lasts: 40s, what: lies, of: any-endpoint, share: 30 % }
-    - { at: 440s..450s, lasts: 40s, what: lies, of: any-endpoint, times: 20 }
   expect: { falseVerdicts: 0, falseFindings: 0, leftWithin: 10s, moves: 0 }

@@ -443,14 +443,6 @@ pub(crate) fn api(faults: &[PlannedFault], provider: ProviderIx) -> Backend {
     }
 }
 
-/// The factor by which an endpoint's answers to edges are slowed.
-pub(crate) fn slowdown(faults: &[PlannedFault], fleet: &Fleet, endpoint: EndpointIx) -> u32 {
-    let late = |f: &&PlannedFault| {
-        matches!(f.fault.what, FaultKind::Slow | FaultKind::Lies) && f.target.has_endpoint(fleet, endpoint)
-    };
-    faults.iter().filter(|f| f.active).filter(late).map(|f| f.fault.times).max().unwrap_or(1).max(1)
-}
-
 /// The share of a group's requests that fail at an endpoint, in millionths. `gained_traffic` says whether the
 /// endpoint's region has gained traffic since the `follows` fault with that index began.
 pub(crate) fn failing(

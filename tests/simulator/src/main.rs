@@ -25,7 +25,7 @@
 //! - `fleets-readiness` (2,000). Target: no protected loss fails. Result: none of 815.
 //! - `path-failure`; `path-near`. Target: only that group moves, in 5 s. Result: 3,106 ms; 3,514 ms.
 //! - `api-trouble`. Target: detected in 20 s. Result: 18,375 ms.
-//! - `gray`; `gray-30`; `gray-45`; `slow-answers`. Target: less weight in 10 s. Result: 1,913; 2,144; 1,785; 4,690 ms.
+//! - `gray`; `gray-30`; `gray-45`. Target: less weight in 10 s. Result: 1,913; 2,144; 1,785 ms.
 //! - `endpoint-lies`. Target: removed in 10 s. Result: 4,490 ms.
 //! - `shallow-check` (30). Target: less weight in 10 s; empty in 15 s. Result: 3,868 ms; every seed, also if 60% of a
 //!   provider's requests fail.

@@ -19,7 +19,7 @@
 //! | `down` | Provider, region, endpoint, or `s1 in p1/r1` | Backends fail, together with the vantages and servers there | `how`: `refuse`, `hang`, `black-hole`, `err`, `any` |
 //! | `slow` | The same | Responses take longer | `times` |
 //! | `errs` | The same | Some responses are errors | `share` |
-//! | `lies` | The same | Requests and user-path probes fail, or take a multiple of their usual 20 ms, while health checks pass | `share`, `times` |
+//! | `lies` | The same | Requests and user-path probes fail, or those probes take longer, while health checks pass | `share`, `times` |
 //! | `follows` | Provider, region | Like `lies`, but the failures also appear wherever the traffic moves | `share` |
 //! | `stall` | `everything` | Each answer of a backend, and each proxy, waits for a random time up to `delay`, at most until the stall ends. Requests time out after 250 ms. Probers and servers keep running | `delay` |
 //! | `path` | Provider, region | It is unreachable from one provider, region or client group | `from`, `oneWay` |
@@ -243,7 +243,7 @@ pub struct Fault {
     pub how: FailureMode,
     /// For `lossy`, `errs`, `lies` and `follows`.
     pub share: Share,
-    /// For `slow`: the latency multiplier. For `lies`: the same, for edge requests only.
+    /// For `slow`: the latency multiplier. For `lies`: the same, for user-path probes only.
     pub times: u32,
     /// For `stall`: the longest delay of an answer.
     pub delay: Length,
@@ -275,7 +275,7 @@ pub enum FaultKind {
     /// Backends return intermittent errors.
     #[serde(rename = "errs")]
     Errors,
-    /// Requests fail or are slow, while the health path stays healthy.
+    /// Requests fail or the user path is slow, while the health path stays healthy.
     Lies,
     /// Requests fail here and wherever traffic increases afterwards, while the health path stays healthy.
     Follows,

@@ -99,11 +99,11 @@ fn all_verdicts() -> Vec<Verdict> {
     ]
 }
 
-fn passive_failure(region: u16, health: Health, slowness: Option<Slowness>) -> PassiveFailure {
+fn passive_failure(region: u16, health: Health) -> PassiveFailure {
     let (service, region) = (ServiceIx(0), RegionIx(region));
-    let (affected, edges, rate) = (3, 4, Bps::new(if slowness.is_some() { 0 } else { 1_250 }).expect("a share"));
+    let (affected, edges, rate) = (3, 4, Bps::new(1_250).expect("a share"));
     let (since, last_seen) = (SINCE, NOW);
-    PassiveFailure { service, region, health, since, last_seen, relapses: 0, affected, edges, rate, slowness }
+    PassiveFailure { service, region, health, since, last_seen, relapses: 0, affected, edges, rate }
 }
 
 /// A state that produces every finding of `why::findings`.
@@ -124,7 +124,7 @@ fn all_findings() -> PlannerState {
     let api = |provider, cause| ApiImpairment { provider: ProviderIx(provider), since: SINCE, cause };
     let probed = |healthy_since| ApiCause::Probed { healthy_since, failing: 5, eligible: 6, voters: 6 };
     let overridden = ApiCause::Override { by: "anna".to_owned(), reason: "their status page".to_owned() };
-    let followed = |slow| FollowedFailure {
+    let followed = FollowedFailure {
         service: ServiceIx(0),
         from: RegionIx(0),
         to: RegionIx(1),
@@ -132,7 +132,6 @@ fn all_findings() -> PlannerState {
         until: NOW,
         origin_rate: Bps::new(1_250).expect("a share"),
         rate: Bps::new(900).expect("a share"),
-        slow,
     };
     let contradicted = CutOffCause::Contradicted { failing: 9, targets: 10, providers: 2, others: 4 };
     PlannerState {
@@ -140,13 +139,9 @@ fn all_findings() -> PlannerState {
         partition: Some(Partition { since: SINCE, lost: vec![VantageIx(2), VantageIx(3)] }),
         apis: vec![api(0, probed(None)), api(1, probed(Some(NOW))), api(2, overridden)],
         paths: vec![path(PathFrom::Group(GroupIx(0))), path(PathFrom::Provider(ProviderIx(2)))],
-        passive_failures: vec![
-            passive_failure(0, Health::Down, None),
-            passive_failure(1, Health::Degraded, None),
-            passive_failure(2, Health::Degraded, Some(Slowness { mean: Millis(410), baseline: Millis(20) })),
-        ],
-        followed_failures: vec![followed(false), followed(true)],
-        outliers: vec![Outlier { endpoint: EndpointIx(1), failure: passive_failure(0, Health::Down, None) }],
+        passive_failures: vec![passive_failure(0, Health::Down), passive_failure(1, Health::Degraded)],
+        followed_failures: vec![followed],
+        outliers: vec![Outlier { endpoint: EndpointIx(1), failure: passive_failure(0, Health::Down) }],
         ..PlannerState::default()
     }
 }

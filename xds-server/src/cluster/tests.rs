@@ -79,8 +79,7 @@ fn report(edge: &str, stream: u64, (classes, region_count): (u32, u32)) -> LoadE
         dropped: 0,
         regions: (0..region_count).map(region_load).collect(),
     };
-    let endpoint =
-        |e: u32| EndpointLoad { endpoint: EndpointIx(e), issued: 12, errors: 0, timed: 12, took: Millis(240) };
+    let endpoint = |e: u32| EndpointLoad { endpoint: EndpointIx(e), issued: 12, errors: 0 };
     let rows = (0..2 * classes * region_count).map(endpoint).collect();
     let (classes, endpoints) = ((0..classes).map(class).collect(), EndpointLoads { revision: Revision([7; 32]), rows });
     LoadEvent::Reported { edge: edge.to_owned(), group: "edge-de".to_owned(), stream, classes, endpoints }

@@ -148,8 +148,8 @@ pub(crate) fn load(names: &mut NameTable, source: &LoadEvent, age: Millis, revis
             message.group = names.intern(group);
             message.classes = classes.iter().map(|c| class(names, c)).collect();
             if endpoints.revision == revision {
-                for &EndpointLoad { endpoint, issued, errors, timed, took } in &endpoints.rows {
-                    message.endpoints.extend([u64::from(endpoint.0), issued, errors, timed, took.0]);
+                for &EndpointLoad { endpoint, issued, errors } in &endpoints.rows {
+                    message.endpoints.extend([u64::from(endpoint.0), issued, errors, 0, 0]);
                 }
             }
             message
@@ -215,9 +215,9 @@ fn decode_load(source: &PeerLoad, names: &[String], revision: Revision) -> anyho
         let interval = Millis(c.interval_ms);
         Ok(ClassLoad { class, interval, dropped: c.dropped, regions })
     };
-    let endpoint = |&[index, issued, errors, timed, took]: &[u64; 5]| {
+    let endpoint = |&[index, issued, errors, _, _]: &[u64; 5]| {
         let endpoint = EndpointIx(u32::try_from(index).map_err(|_| anyhow!("{index} is not a valid endpoint index"))?);
-        Ok(EndpointLoad { endpoint, issued, errors, timed, took: Millis(took) })
+        Ok(EndpointLoad { endpoint, issued, errors })
     };
     let classes = source.classes.iter().map(class).collect::<anyhow::Result<_>>()?;
     let endpoints = rows(&source.endpoints)?.iter().map(endpoint).collect::<anyhow::Result<_>>()?;

@@ -218,10 +218,6 @@ impl Scene {
             succeeding: 0,
             issued: 100,
             errors,
-            slow: 0,
-            slow_requests: 0,
-            slow_duration: Millis(0),
-            slow_baseline: Millis(0),
         });
     }
 

@@ -379,28 +379,18 @@ fn region_with_failing_requests_loses_traffic() {
     }
 }
 
-/// The health check stays fast while real requests take twenty times as long.
+/// Two users of a report that takes 2 s raise the mean from 20 ms to 220 ms, wherever they are served.
 #[test]
-fn region_with_slow_requests_loses_traffic() {
+fn changed_mix_of_requests_moves_nothing() {
     let mut w = World::settled(quick());
     w.edges = true;
-    // The baseline is learned in the first 30 s.
-    let published = w.published.len();
     w.run(60_000);
-    assert_eq!(w.published.len(), published, "healthy regions keep their traffic");
-    let target = w.region("aws/eu-central-1");
-    let share = |w: &World| w.share("payroll/eu", "edge-de", "aws/eu-central-1");
-    let (before, reported) = (share(&w), w.notifications.len());
-    w.latency_ms.insert(target, 400);
-    let first = w.until(5_000, "first step", |w| share(w) < before);
-    let rest = w.until(16_000, "nothing left", |w| w.plan().splits.iter().all(|s| s.share(target) == Bps::ZERO));
-    println!("twenty times as slow: first step after {first} ms, nothing left after {} ms", first + rest);
-    let found = findings(&w, reported);
-    let text = "place payroll in aws/eu-central-1 is slow (";
-    assert!(found.iter().any(|t| t.contains(text) && t.contains(" ms instead of 20 ms")), "{found:?}");
-    assert!(w.model().state.regions.iter().all(|r| r.0 != Health::Down));
-    w.run(30_000);
-    assert!(w.plan().splits.iter().all(|s| s.share(target) == Bps::ZERO));
+    let published = w.published.len();
+    let reported = w.notifications.len();
+    w.latency_ms.insert(w.region("aws/eu-central-1"), 220);
+    w.run(120_000);
+    assert_eq!(w.published.len(), published);
+    assert_eq!(findings(&w, reported), Vec::<&str>::new());
     final_checks(&w);
 }
 

@@ -266,14 +266,13 @@ pub(super) fn add_failing_sites(board: &mut Board, inputs: &Inputs<'_>, sites: &
     for failure in &model.state.passive_failures {
         let (state, runbook) = match failure.health {
             Health::Down => ("fails requests", SITE_RUNBOOK),
-            Health::Degraded if failure.slowness.is_some() => ("is slow", "gray"),
             Health::Degraded => ("fails some requests", "gray"),
             Health::Healthy | Health::Unknown => continue,
         };
         let mut symptom = site_symptom(inputs, failure.service, failure.region, state, runbook).since(failure.since);
         if backends_are_at_fault(inputs, failure.service) {
             // Those errors are counted for the whole service, and say nothing about one of two regions.
-            if failing_regions.get(&failure.service) == Some(&1) && failure.slowness.is_none() {
+            if failing_regions.get(&failure.service) == Some(&1) {
                 symptom = with_load(symptom.origin(Origin::Application), inputs, failure.service);
             }
             symptom = with_recent_change(symptom, inputs);

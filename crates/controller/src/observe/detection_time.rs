@@ -28,7 +28,7 @@ type EdgeTarget = (ServiceIx, RegionIx, Option<EndpointIx>);
 pub(crate) struct FailureOnsets {
     /// By vantage, by target index.
     vantages: Vec<BTreeMap<usize, FailureOnset>>,
-    /// When at least two edges first saw the site as slow, returning errors or failing.
+    /// When at least two edges first saw the site as returning errors or failing.
     edges: BTreeMap<EdgeTarget, Mono>,
 }
 
@@ -75,8 +75,8 @@ impl FailureOnsets {
         let mut complaints: BTreeMap<EdgeTarget, u32> = BTreeMap::new();
         let sites = view.traffic.iter().map(|traffic| (None, traffic));
         for (endpoint, traffic) in sites.chain(view.endpoints.iter().map(|e| (Some(e.endpoint), &e.traffic))) {
-            let TrafficStats { service, region, degraded, failing, slow, .. } = *traffic;
-            *complaints.entry((service, region, endpoint)).or_default() += degraded + failing + slow;
+            let TrafficStats { service, region, degraded, failing, .. } = *traffic;
+            *complaints.entry((service, region, endpoint)).or_default() += degraded + failing;
         }
         complaints.retain(|_, edges| *edges >= 2);
         self.edges.retain(|target, _| complaints.contains_key(target));

@@ -59,6 +59,6 @@ impl ErrorRuns {
             run.began + TrafficStats::WINDOW <= run.last_error && now <= run.last_error + TrafficStats::WINDOW
         };
         let lasting = self.by_site.iter().filter(move |(_, run)| is_lasting(run));
-        lasting.map(|(site, run)| (*site, RequestCounts::new(run.issued, run.errors, 0, Millis(0))))
+        lasting.map(|(site, run)| (*site, RequestCounts::new(run.issued, run.errors)))
     }
 }

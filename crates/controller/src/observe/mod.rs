@@ -1,7 +1,6 @@
 //! Observations from probers, edges, feeds and cluster agents. They change no configuration; the next cycle reads them.
 
 pub(crate) mod arrivals;
-pub(crate) mod baseline;
 pub(crate) mod canary;
 pub(crate) mod cells;
 pub(crate) mod clusters;

@@ -64,7 +64,7 @@ impl Observers {
         if let Some(old) = old {
             self.demand.reindex(old, new);
             self.economy = Arc::new(self.economy.reindexed(old, new, bundle));
-            self.window.reindex(old, new);
+            self.window = TrafficWindow::default();
             self.entries.arrivals.reindex(old, new);
         } else {
             Arc::make_mut(&mut self.economy).update_intensities(new);
@@ -85,7 +85,6 @@ impl Observers {
         self.signals.expire(now);
         self.signals.follow(&state.outliers);
         self.window.follow(&state.outliers);
-        self.window.learn(&state.passive_failures, now);
     }
 
     /// Samples the edges' rates and judges the ways in, if that is due. Returns whether a cycle is needed at once.

@@ -1,9 +1,8 @@
-//! Selects outlier endpoints: those that fail or are slow while others at the same site are not.
+//! Selects outlier endpoints: those that fail while others at the same site do not.
 //!
 //! Only outliers get their own rows in the planner's view, which keeps the view small. The planner decides whether to
 //! eject them.
 
-use crate::observe::baseline::LatencySum;
 use crate::observe::sample::{RequestCounts, Site};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Bps, EndpointIx, EndpointTraffic, TrafficStats};
@@ -25,28 +24,7 @@ pub(crate) struct OutlierSplit {
     pub(crate) rows: Vec<EndpointTraffic>,
 }
 
-/// Traffic to one endpoint, summed over all edges.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct EndpointTotals {
-    issued: u64,
-    errors: u64,
-    /// Number of edges with enough latency samples, and how many of those see high latency.
-    timed: u32,
-    slow: u32,
-    latency: LatencySum,
-}
-
-impl EndpointTotals {
-    pub(crate) fn add(&mut self, row: RequestCounts, timed: bool, slow: bool) {
-        self.issued = self.issued.saturating_add(row.issued);
-        self.errors = self.errors.saturating_add(row.errors);
-        self.timed = self.timed.saturating_add(u32::from(timed));
-        self.slow = self.slow.saturating_add(u32::from(slow));
-        self.latency = self.latency.plus(row.timed);
-    }
-}
-
-/// Returns the sites with enough errors or slow responses to check for outliers.
+/// Returns the sites with enough errors to check for outliers.
 pub(crate) fn suspect_sites<'a>(rows: impl Iterator<Item = &'a TrafficStats>) -> Vec<Site> {
     let mut errors: BTreeMap<Site, u64> = BTreeMap::new();
     let mut suspects = BTreeSet::new();
@@ -54,7 +32,7 @@ pub(crate) fn suspect_sites<'a>(rows: impl Iterator<Item = &'a TrafficStats>) ->
         let site = (row.service, row.region);
         let sum = errors.entry(site).or_default();
         *sum = sum.saturating_add(row.errors);
-        if *sum >= ERRORS_MIN || row.slow > 0 {
+        if *sum >= ERRORS_MIN {
             suspects.insert(site);
         }
     }
@@ -63,25 +41,12 @@ pub(crate) fn suspect_sites<'a>(rows: impl Iterator<Item = &'a TrafficStats>) ->
 
 /// Returns a site's outlier endpoints, sorted. Returns `None` if there are none, or if they are more than half of the
 /// endpoints that received traffic, in which case the whole site is at fault.
-pub(crate) fn find_outliers(endpoints: &BTreeMap<EndpointIx, EndpointTotals>) -> Option<Vec<EndpointIx>> {
+pub(crate) fn find_outliers(endpoints: &BTreeMap<EndpointIx, RequestCounts>) -> Option<Vec<EndpointIx>> {
     let with_traffic = endpoints.values().filter(|totals| totals.issued > 0).count();
     let outliers_max = (with_traffic / 2).min(EndpointTraffic::PER_REGION_MAX);
-    let is_slow = |totals: &EndpointTotals| u64::from(totals.slow) * 2 > u64::from(totals.timed);
-    // If several endpoints are equally delayed, one of them always crosses the threshold first, and would be singled
-    // out. So a slow endpoint is an outlier only if it takes at least twice as long as those that are not slow.
-    let others = endpoints.values().filter(|totals| !is_slow(totals));
-    let others_latency = others.map(|totals| totals.latency).fold(LatencySum::default(), LatencySum::plus);
-    let is_twice_as_slow =
-        |totals: &EndpointTotals| totals.latency.mean_us().map(|us| us / 2) >= others_latency.mean_us();
-    let slow = endpoints
-        .iter()
-        .filter(|(_, totals)| is_slow(totals) && is_twice_as_slow(totals))
-        .map(|(endpoint, _)| *endpoint);
-    let found: BTreeSet<EndpointIx> = failing(endpoints, outliers_max).into_iter().chain(slow).collect();
-    if found.is_empty() || found.len() > outliers_max {
-        return None;
-    }
-    Some(found.into_iter().collect())
+    let mut found = failing(endpoints, outliers_max);
+    found.sort_unstable();
+    (!found.is_empty()).then_some(found)
 }
 
 /// Whether the outliers `found`, together with those `ejected` earlier, outnumber the other endpoints with traffic. The
@@ -89,7 +54,7 @@ pub(crate) fn find_outliers(endpoints: &BTreeMap<EndpointIx, EndpointTotals>) ->
 pub(crate) fn are_majority(
     found: &[EndpointIx],
     ejected: &[EndpointIx],
-    endpoints: &BTreeMap<EndpointIx, EndpointTotals>,
+    endpoints: &BTreeMap<EndpointIx, RequestCounts>,
 ) -> bool {
     let outliers: BTreeSet<&EndpointIx> = found.iter().chain(ejected).collect();
     let others = endpoints.iter().filter(|(endpoint, totals)| totals.issued > 0 && !outliers.contains(endpoint));
@@ -98,8 +63,8 @@ pub(crate) fn are_majority(
 
 /// Returns the largest set of worst endpoints whose error rates are significantly above the rest, provided the rest are
 /// healthy.
-fn failing(endpoints: &BTreeMap<EndpointIx, EndpointTotals>, outliers_max: usize) -> Vec<EndpointIx> {
-    let mut worst: Vec<(&EndpointIx, &EndpointTotals)> =
+fn failing(endpoints: &BTreeMap<EndpointIx, RequestCounts>, outliers_max: usize) -> Vec<EndpointIx> {
+    let mut worst: Vec<(&EndpointIx, &RequestCounts)> =
         endpoints.iter().filter(|(_, totals)| totals.errors > 0).collect();
     worst.sort_by_key(|(endpoint, totals)| {
         (std::cmp::Reverse(TrafficStats::rate(totals.issued, totals.errors)), **endpoint)
@@ -109,7 +74,7 @@ fn failing(endpoints: &BTreeMap<EndpointIx, EndpointTotals>, outliers_max: usize
     while !worst.is_empty() {
         let rest = all.without(sum_counts(worst.iter().map(|(_, totals)| *totals)));
         let is_healthy = TrafficStats::rate(rest.issued, rest.errors) < TrafficStats::DEGRADED_RATE;
-        let stands_out = |totals: &EndpointTotals| {
+        let stands_out = |totals: &RequestCounts| {
             TrafficStats::is_high_outlier((totals.issued, totals.errors), (rest.issued, rest.errors))
         };
         if is_healthy && worst.iter().all(|(_, totals)| stands_out(totals)) {
@@ -130,11 +95,10 @@ pub(crate) fn sibling_samples_min(site: RequestCounts, siblings: RequestCounts) 
     if are_starved { STARVED_SAMPLES_MIN } else { TrafficStats::SAMPLES_MIN }
 }
 
-fn sum_counts<'a>(endpoints: impl Iterator<Item = &'a EndpointTotals>) -> RequestCounts {
+fn sum_counts<'a>(endpoints: impl Iterator<Item = &'a RequestCounts>) -> RequestCounts {
     let mut sum = RequestCounts::default();
     for endpoint in endpoints {
-        let EndpointTotals { issued, errors, latency, .. } = *endpoint;
-        sum.add(RequestCounts { issued, errors, timed: latency, completed: 0 });
+        sum.add(*endpoint);
     }
     sum
 }
@@ -162,8 +126,7 @@ mod tests {
             (&[], &[]),
         ];
         for (counts, found) in cases {
-            let totals =
-                counts.iter().map(|&(issued, errors)| EndpointTotals { issued, errors, ..EndpointTotals::default() });
+            let totals = counts.iter().map(|&(issued, errors)| RequestCounts::new(issued, errors));
             let endpoints = (0..).map(EndpointIx).zip(totals).collect();
             let worse: Vec<u32> = find_outliers(&endpoints).unwrap_or_default().into_iter().map(|e| e.0).collect();
             assert_eq!(worse, found, "{counts:?}");
@@ -171,33 +134,12 @@ mod tests {
     }
 
     #[test]
-    fn slow_endpoint_must_take_twice_as_long_as_the_others() {
-        let pool = |slow, ms: u64| EndpointTotals {
-            issued: 50,
-            errors: 0,
-            timed: 3,
-            slow,
-            latency: LatencySum { requests: 50, total_ms: 50 * ms },
-        };
-        let found = |others| find_outliers(&[(EndpointIx(0), pool(3, 84)), (EndpointIx(1), pool(0, others))].into());
-        assert_eq!((found(42), found(43)), (Some(vec![EndpointIx(0)]), None));
-    }
-
-    #[test]
-    fn outliers_are_capped_and_include_slow_endpoints() {
-        let outliers = |all: u32, bad: u32, slow: u32| {
-            let pool = |e| EndpointTotals {
-                issued: 50,
-                errors: if e < bad { 40 } else { 0 },
-                timed: 3,
-                slow,
-                latency: LatencySum::default(),
-            };
-            let endpoints = (0..all)
-                .map(|e| (EndpointIx(e), EndpointTotals { slow: if e == all - 1 { slow } else { 0 }, ..pool(e) }));
+    fn outliers_are_capped() {
+        let outliers = |all: u32, bad: u32| {
+            let endpoints = (0..all).map(|e| (EndpointIx(e), RequestCounts::new(50, if e < bad { 40 } else { 0 })));
             find_outliers(&endpoints.collect()).map_or(0, |found| found.len())
         };
-        assert_eq!((outliers(100, 5, 0), outliers(100, 5, 2), outliers(100, 5, 1)), (5, 6, 5));
-        assert_eq!((outliers(100, 16, 0), outliers(100, 30, 0)), (16, 0), "with too many, the whole site is reported");
+        assert_eq!((outliers(100, 5), outliers(100, 16)), (5, 16));
+        assert_eq!(outliers(100, 30), 0, "with too many, the whole site is reported");
     }
 }

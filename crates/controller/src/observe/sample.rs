@@ -1,7 +1,6 @@
 //! Request counts of one service in one region, as an edge reports them.
 
-use crate::observe::baseline::LatencySum;
-use tidegate_domain::{Millis, RegionIx, ServiceIx};
+use tidegate_domain::{RegionIx, ServiceIx};
 
 /// One service in one region.
 pub(crate) type Site = (ServiceIx, RegionIx);
@@ -11,25 +10,22 @@ pub(crate) type Site = (ServiceIx, RegionIx);
 pub(crate) struct RequestCounts {
     pub(crate) issued: u64,
     pub(crate) errors: u64,
-    pub(crate) timed: LatencySum,
     /// Requests that ended well, unlike those that hang. Edges report this only for a site.
     pub(crate) completed: u64,
 }
 
 impl RequestCounts {
     /// A failed request may have been issued in an earlier interval, so `issued` is raised to at least `errors`.
-    pub(crate) fn new(issued: u64, errors: u64, timed: u64, took: Millis) -> Self {
-        let timed = LatencySum { requests: timed, total_ms: took.0 };
-        Self { issued: issued.max(errors), errors, timed, completed: 0 }
+    pub(crate) fn new(issued: u64, errors: u64) -> Self {
+        Self { issued: issued.max(errors), errors, completed: 0 }
     }
-    /// Only the successful requests, without their latency.
+    /// Only the successful requests.
     pub(crate) fn successes(self) -> Self {
-        Self { issued: self.issued.saturating_sub(self.errors), completed: self.completed, ..Self::default() }
+        Self { issued: self.issued.saturating_sub(self.errors), errors: 0, completed: self.completed }
     }
     pub(crate) fn add(&mut self, other: Self) {
         self.issued = self.issued.saturating_add(other.issued);
         self.errors = self.errors.saturating_add(other.errors);
-        self.timed = self.timed.plus(other.timed);
         self.completed = self.completed.saturating_add(other.completed);
     }
     /// The counts of a site without those of one of its endpoints.
@@ -37,7 +33,6 @@ impl RequestCounts {
         Self {
             issued: self.issued.saturating_sub(other.issued),
             errors: self.errors.saturating_sub(other.errors),
-            timed: self.timed.minus(other.timed),
             // Any of the other's requests that did not fail may have completed.
             completed: self.completed.saturating_sub(other.successes().issued),
         }

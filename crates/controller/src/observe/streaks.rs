@@ -52,6 +52,6 @@ impl FailureStreaks {
     /// Yields each site that has a lasting streak, with the requests of that streak.
     pub(crate) fn lasting(&self, now: Mono) -> impl Iterator<Item = (Site, RequestCounts)> {
         let lasting = self.by_site.iter().filter(move |(_, streak)| streak.is_lasting(now));
-        lasting.map(|(site, streak)| (*site, RequestCounts::new(streak.errors, streak.errors, 0, Millis(0))))
+        lasting.map(|(site, streak)| (*site, RequestCounts::new(streak.errors, streak.errors)))
     }
 }

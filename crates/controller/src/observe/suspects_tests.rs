@@ -30,8 +30,6 @@ impl Fixture {
             endpoint: EndpointIx(endpoint),
             issued,
             errors,
-            timed: 0,
-            took: Millis(0),
         };
         let endpoints = EndpointLoads { revision: fleet.revision, rows: rows.iter().map(row).collect() };
         self.suspects.record_load(fleet, &self.state, &NameIndex::of(fleet), &classes, &endpoints, at(ms));

@@ -1,13 +1,12 @@
-//! A sliding window of each edge's request counts and latencies per site, as input for the planner.
+//! A sliding window of each edge's request counts per site, as input for the planner.
 //!
 //! Sites and endpoints that are not in the fleet are ignored. `outliers` selects the endpoints that are reported
 //! separately.
 
-use crate::observe::baseline::{self, Key, LatencyBaselines, LatencySum};
 use crate::observe::config_diff::AffectedRequests;
 use crate::observe::error_runs::ErrorRuns;
 use crate::observe::names::NameIndex;
-use crate::observe::outliers::{self, EndpointTotals, OutlierSplit};
+use crate::observe::outliers::{self, OutlierSplit};
 use crate::observe::sample::{RequestCounts, Site};
 use crate::observe::streaks::FailureStreaks;
 use crate::observe::{canary, sorted};
@@ -15,8 +14,7 @@ use crate::protocol::input::{ClassLoad, LoadEvent};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::slice;
 use tidegate_domain::{
-    ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, Outlier, PassiveFailure, RegionIx,
-    TrafficStats,
+    ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Millis, Mono, Outlier, RegionIx, TrafficStats,
 };
 use tidegate_planner::canary::RequestStats;
 
@@ -158,49 +156,10 @@ impl Edge {
     }
 }
 
-/// The combined measurements of a group's edges for one site.
-#[derive(Debug, Clone, Copy, Default)]
-struct GroupTraffic {
-    /// Baseline latency in microseconds. `None` until looked up, and `Some(None)` if none has been learned.
-    baseline_us: Option<Option<u64>>,
-    traffic: Option<TrafficStats>,
-    latency: LatencySum,
-}
-
-impl GroupTraffic {
-    /// How much longer than usual requests take, in microseconds.
-    fn delay_us(&self) -> Option<u64> {
-        let mean_us = self.latency.mean_us()?;
-        let baseline_us = self.baseline_us.flatten()?;
-        Some(mean_us.saturating_sub(baseline_us))
-    }
-}
-
-/// If one of a service's regions is slow, also marks those that take over twice their baseline and have over half of its
-/// delay. Of several equally delayed regions one always crosses the threshold first, and the rest must not look healthy.
-fn share_slowness(regions: &mut [(Site, GroupTraffic)]) {
-    let is_slow = |region: &GroupTraffic| region.traffic.is_some_and(|t| t.slow * 2 > t.edges);
-    let slow = regions.iter().filter(|(_, region)| is_slow(region));
-    let Some(worst_us) = slow.filter_map(|(_, region)| region.delay_us()).max() else { return };
-    for (_, region) in regions.iter_mut().filter(|(_, region)| !is_slow(region)) {
-        if let Some((delay_us, baseline_us)) = region.delay_us().zip(region.baseline_us.flatten())
-            && delay_us > baseline_us.max(worst_us / 2)
-            && let Some(row) = &mut region.traffic
-        {
-            let slowness = baseline::Slowness::of(baseline_us, region.latency);
-            row.slow = row.edges - row.degraded - row.failing;
-            row.slow_requests = slowness.requests;
-            row.slow_duration = slowness.took;
-            row.slow_baseline = slowness.baseline;
-        }
-    }
-}
-
 /// Recent reports by edge, indexed by the current fleet and cleared when it changes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TrafficWindow {
     edges: BTreeMap<String, Edge>,
-    baselines: LatencyBaselines,
     /// When a report last showed that most requests to the site failed, at several endpoints.
     mostly_failed_at: BTreeMap<Site, Mono>,
     /// The outliers that were ejected at the last cycle.
@@ -226,7 +185,7 @@ impl TrafficWindow {
             let Some(service) = names.service_of(&class.class) else { continue };
             for load in &class.regions {
                 let Some(region) = names.region(&load.region) else { continue };
-                let counts = RequestCounts::new(load.issued, load.errors, load.timed, load.took);
+                let counts = RequestCounts::new(load.issued, load.errors);
                 sites.push(((service, region), RequestCounts { completed: load.successful.unwrap_or(0), ..counts }));
             }
         }
@@ -235,7 +194,7 @@ impl TrafficWindow {
         let rows = rows.iter().filter_map(|row| {
             let known = fleet.endpoints.get(row.endpoint.at())?;
             let site = (known.service, known.region);
-            Some(((site, row.endpoint), RequestCounts::new(row.issued, row.errors, row.timed, row.took)))
+            Some(((site, row.endpoint), RequestCounts::new(row.issued, row.errors)))
         });
         let mut sites = sorted::folded(sites, RequestCounts::add);
         let mut endpoints = sorted::folded(rows.collect(), RequestCounts::add);
@@ -253,7 +212,7 @@ impl TrafficWindow {
         let known = self.edges.entry(edge.clone()).or_insert_with(new_edge);
         known.group = group;
         // A stalled edge times out on responses that were waiting for it, and then sends its backlog in one burst.
-        // Neither says anything about a region, so errors and latencies are dropped from a late report and the next.
+        // Neither says anything about a region, so errors are dropped from a late report and the next.
         if late || known.reports.back().is_some_and(|previous| previous.late) {
             for (_, counts) in &mut sites {
                 *counts = counts.successes();
@@ -321,33 +280,6 @@ impl TrafficWindow {
         self.edges.retain(|_, e| !e.reports.is_empty());
     }
 
-    /// Updates the latency baselines of sites that pass their passive health checks.
-    pub(crate) fn learn(&mut self, failures: &[PassiveFailure], now: Mono) {
-        if !self.baselines.is_due(now) {
-            return;
-        }
-        let is_unhealthy = |b: &&PassiveFailure| matches!(b.health, Health::Degraded | Health::Down);
-        let bad: BTreeSet<Site> = failures.iter().filter(is_unhealthy).map(|b| (b.service, b.region)).collect();
-        let mut groups: BTreeMap<GroupIx, Vec<(Site, LatencySum)>> = BTreeMap::new();
-        for edge in self.edges.values() {
-            let healthy = edge.sites(now).into_iter().filter(|(site, _)| !bad.contains(site));
-            sorted::merge(groups.entry(edge.group).or_default(), healthy, |_, sum: &mut LatencySum, totals| {
-                *sum = sum.plus(totals.sum.timed);
-            });
-        }
-        let keyed = |(group, sums): (GroupIx, Vec<(Site, LatencySum)>)| {
-            sums.into_iter().map(move |((service, region), timed)| ((group, service, region), timed))
-        };
-        self.baselines.learn(&groups.into_iter().flat_map(keyed).collect(), now);
-    }
-
-    /// Clears the window for a new fleet, keeping the latency baselines.
-    pub(crate) fn reindex(&mut self, old: &Fleet, new: &Fleet) {
-        let mut baselines = std::mem::take(&mut self.baselines);
-        baselines.reindex(old, new);
-        *self = Self { baselines, ..Self::default() };
-    }
-
     /// Returns traffic summed over each group's edges, per site and per outlier endpoint.
     pub(crate) fn traffic(&self, now: Mono) -> (Vec<TrafficStats>, Vec<EndpointTraffic>) {
         let mut sums = self.site_traffic(now);
@@ -404,9 +336,8 @@ impl TrafficWindow {
                 if in_window(edge, site).issued >= TrafficStats::SAMPLES_MIN || with_runs.contains(&site) {
                     continue;
                 }
-                let (service, region) = site;
                 let totals = WindowTotals { sum, ..WindowTotals::default() };
-                let row = edge_traffic((edge.group, service, region), &totals, None, 1, now);
+                let row = edge_traffic(edge.group, site, &totals, 1, now);
                 rows.entry(site).or_default().extend(row);
             }
         }
@@ -430,14 +361,14 @@ impl TrafficWindow {
         let partial_runs = runs.filter(|(_, run)| run.errors < run.issued).map(|(site, _)| site);
         let sites: BTreeSet<Site> = partial_runs.filter(|site| has_measured_sibling(measured, *site)).collect();
         let mut failing = BTreeMap::new();
-        for site @ (service, region) in sites {
+        for site in sites {
             let mut by_group: BTreeMap<GroupIx, Option<TrafficStats>> = BTreeMap::new();
             for edge in self.edges.values() {
                 let mut totals = edge.totals(RowSelector::Rest(site, &[]), now);
                 if let Some((_, run)) = edge.error_runs.lasting(now).find(|(other, _)| *other == site) {
                     totals = WindowTotals { sum: run, answered: totals.answered, ..WindowTotals::default() };
                 }
-                let row = edge_traffic((edge.group, service, region), &totals, None, TrafficStats::SAMPLES_MIN, now);
+                let row = edge_traffic(edge.group, site, &totals, TrafficStats::SAMPLES_MIN, now);
                 accumulate(by_group.entry(edge.group).or_default(), row);
             }
             let rows: Vec<TrafficStats> = by_group.into_values().flatten().collect();
@@ -452,60 +383,44 @@ impl TrafficWindow {
 
     /// Sums traffic per site and group.
     fn site_traffic(&self, now: Mono) -> BTreeMap<(Site, GroupIx), TrafficStats> {
-        let mut groups: BTreeMap<GroupIx, Vec<(Site, GroupTraffic)>> = BTreeMap::new();
+        let mut groups: BTreeMap<GroupIx, Vec<(Site, Option<TrafficStats>)>> = BTreeMap::new();
         for edge in self.edges.values() {
             let rows = groups.entry(edge.group).or_default();
-            sorted::merge(rows, edge.sites(now), |(service, region), group_traffic: &mut GroupTraffic, totals| {
-                let key = (edge.group, service, region);
-                let baseline_us = *group_traffic.baseline_us.get_or_insert_with(|| self.baselines.known(key));
-                let traffic = edge_traffic(key, &totals, baseline_us, TrafficStats::SAMPLES_MIN, now);
-                accumulate(&mut group_traffic.traffic, traffic);
-                group_traffic.latency = group_traffic.latency.plus(totals.sum.timed);
+            sorted::merge(rows, edge.sites(now), |site, sum: &mut Option<TrafficStats>, totals| {
+                accumulate(sum, edge_traffic(edge.group, site, &totals, TrafficStats::SAMPLES_MIN, now));
             });
         }
-        for rows in groups.values_mut() {
-            for regions in rows.chunk_by_mut(|((service, _), _), ((next_service, _), _)| service == next_service) {
-                share_slowness(regions);
-            }
-        }
-        let keyed = |(group, rows): (GroupIx, Vec<(Site, GroupTraffic)>)| {
-            rows.into_iter().filter_map(move |(site, group_traffic)| Some(((site, group), group_traffic.traffic?)))
+        let keyed = |(group, rows): (GroupIx, Vec<(Site, Option<TrafficStats>)>)| {
+            rows.into_iter().filter_map(move |(site, sum)| Some(((site, group), sum?)))
         };
         groups.into_iter().flat_map(keyed).collect()
     }
 
     /// Sums traffic per endpoint of `sites`, which must be sorted, over the edges with enough samples there.
-    fn endpoint_totals(&self, sites: &[Site], now: Mono) -> BTreeMap<Site, BTreeMap<EndpointIx, EndpointTotals>> {
+    fn endpoint_totals(&self, sites: &[Site], now: Mono) -> BTreeMap<Site, BTreeMap<EndpointIx, RequestCounts>> {
         if sites.is_empty() {
             return BTreeMap::new();
         }
-        let mut all: Vec<((Site, EndpointIx), EndpointTotals)> = Vec::new();
+        let mut all: Vec<((Site, EndpointIx), RequestCounts)> = Vec::new();
         for edge in self.edges.values() {
             let site_totals = edge.sites(now);
             let rows = edge.endpoints(sites, now);
             let rows_by_site = rows.chunk_by(|((site, _), _), ((next_site, _), _)| site == next_site);
             let reporting = rows_by_site.filter_map(|site_rows| {
                 let ((site, _), _) = *site_rows.first()?;
-                if sorted::get(&site_totals, &site)?.sum.issued < TrafficStats::SAMPLES_MIN {
-                    return None;
-                }
-                let (service, region) = site;
-                let baseline_us = self.baselines.known((edge.group, service, region));
-                Some(site_rows.iter().map(move |(at, row)| (*at, (*row, baseline_us))))
+                let has_samples = sorted::get(&site_totals, &site)?.sum.issued >= TrafficStats::SAMPLES_MIN;
+                has_samples.then(|| site_rows.iter().copied())
             });
-            sorted::merge(&mut all, reporting.flatten(), |_, totals: &mut EndpointTotals, (row, baseline_us)| {
-                let slow = baseline::slow(baseline_us, row.timed).is_some();
-                totals.add(row, row.timed.requests >= TrafficStats::SAMPLES_MIN, slow);
-            });
+            sorted::merge(&mut all, reporting.flatten(), |_, totals: &mut RequestCounts, row| totals.add(row));
         }
-        let mut by_site: BTreeMap<Site, BTreeMap<EndpointIx, EndpointTotals>> = BTreeMap::new();
+        let mut by_site: BTreeMap<Site, BTreeMap<EndpointIx, RequestCounts>> = BTreeMap::new();
         for ((site, endpoint), totals) in all {
             by_site.entry(site).or_default().insert(endpoint, totals);
         }
         by_site
     }
 
-    /// After most of a site's requests failed, keeps only the rows of outliers that are slow or still have errors.
+    /// After most of a site's requests failed, keeps only the rows of outliers that still have errors.
     ///
     /// The errors of a shared fault leave the window at different times. The endpoints that recovered last then stand out,
     /// and must not be removed for that.
@@ -519,9 +434,8 @@ impl TrafficWindow {
             let mut counts = current.filter_map(|report| report.counts(RowSelector::Endpoint(site, endpoint)));
             counts.any(|counts| counts.errors > 0)
         };
-        let is_slow = |endpoint: EndpointIx| rows.iter().any(|row| row.endpoint == endpoint && row.traffic.slow > 0);
         let mut endpoints: BTreeSet<EndpointIx> = rows.iter().map(|row| row.endpoint).collect();
-        endpoints.retain(|endpoint| is_slow(*endpoint) || has_current_errors(*endpoint));
+        endpoints.retain(|endpoint| has_current_errors(*endpoint));
         rows.retain(|row| endpoints.contains(&row.endpoint));
         rows
     }
@@ -541,11 +455,8 @@ impl TrafficWindow {
         let mut rest = BTreeMap::new();
         let mut rows = BTreeMap::new();
         for edge in &busy {
-            let (service, region) = site;
-            let key = (edge.group, service, region);
-            let baseline_us = self.baselines.known(key);
             let measure =
-                |selector, samples_min| edge_traffic(key, &edge.totals(selector, now), baseline_us, samples_min, now);
+                |selector, samples_min| edge_traffic(edge.group, site, &edge.totals(selector, now), samples_min, now);
             let others = measure(siblings, sibling_samples_min);
             accumulate(rest.entry(edge.group).or_default(), others);
             for endpoint in found {
@@ -575,19 +486,18 @@ fn has_measured_sibling(measured: &BTreeMap<(Site, GroupIx), TrafficStats>, (ser
 
 /// Returns one edge's traffic row, if it has enough samples.
 fn edge_traffic(
-    key: Key,
+    group: GroupIx,
+    site: Site,
     totals: &WindowTotals,
-    baseline_us: Option<u64>,
     samples_min: u64,
     now: Mono,
 ) -> Option<TrafficStats> {
-    let (group, service, region) = key;
+    let (service, region) = site;
     let RequestCounts { issued, errors, .. } = totals.run(now).unwrap_or(totals.sum);
     if issued < samples_min {
         return None;
     }
     let rate = TrafficStats::rate(issued, errors);
-    let slow = if rate < TrafficStats::DEGRADED_RATE { baseline::slow(baseline_us, totals.sum.timed) } else { None };
     Some(TrafficStats {
         service,
         region,
@@ -598,10 +508,6 @@ fn edge_traffic(
         succeeding: u32::from(totals.answered),
         issued,
         errors,
-        slow: u32::from(slow.is_some()),
-        slow_requests: slow.map_or(0, |s| s.requests),
-        slow_duration: slow.map_or(Millis(0), |s| s.took),
-        slow_baseline: slow.map_or(Millis(0), |s| s.baseline),
     })
 }
 
@@ -618,10 +524,6 @@ fn accumulate(sum: &mut Option<TrafficStats>, addend: Option<TrafficStats>) {
     sum.succeeding = sum.succeeding.saturating_add(addend.succeeding);
     sum.issued = sum.issued.saturating_add(addend.issued);
     sum.errors = sum.errors.saturating_add(addend.errors);
-    sum.slow = sum.slow.saturating_add(addend.slow);
-    sum.slow_requests = sum.slow_requests.saturating_add(addend.slow_requests);
-    sum.slow_duration = Millis(sum.slow_duration.0.saturating_add(addend.slow_duration.0));
-    sum.slow_baseline = Millis(sum.slow_baseline.0.saturating_add(addend.slow_baseline.0));
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::observe::demand::Demand;
 use crate::observe::fixtures::{at, class_load, fleet, region_load, reported};
 use crate::protocol::input::{EndpointLoad, EndpointLoads, RegionLoad};
 use std::time::{Duration, Instant};
-use tidegate_domain::{Name, RegionIx, ServiceIx};
+use tidegate_domain::{Name, RegionIx};
 
 const REGION: &str = "aws/eu-central-1";
 
@@ -163,64 +163,17 @@ fn answered_depends_only_on_the_newest_report() {
     assert_eq!(measure(Some((0, 0)), 4_000), (1, 0), "it sent nothing there");
 }
 
-#[test]
-fn edges_with_errors_are_not_slow_and_unhealthy_sites_freeze_the_baseline() {
-    let fleet = fleet();
-    let measure = |edge: &str, errors: u64, ms: u64| {
-        let mut load = report(edge, REGION, 50, errors);
-        let LoadEvent::Reported { classes, .. } = &mut load else { unreachable!() };
-        for region_load in classes.iter_mut().flat_map(|c| &mut c.regions) {
-            (region_load.timed, region_load.took) = (50, Millis(50 * ms));
-        }
-        load
-    };
-    let mut window = TrafficWindow::default();
-    let mut second = |s: u64, ms: u64, failures: &[PassiveFailure]| {
-        for (edge, errors) in [("a", 0), ("b", 0), ("c", 5)] {
-            record(&mut window, &fleet, &measure(edge, errors, ms), s * 1_000);
-        }
-        window.expire(at(s * 1_000));
-        window.learn(failures, at(s * 1_000));
-        window.traffic(at(s * 1_000)).0[0]
-    };
-    let mut last = (0..40).map(|s| second(s, 20, &[])).last().unwrap();
-    assert_eq!((last.edges, last.degraded, last.slow, last.slow_requests), (3, 1, 0, 0));
-    let failure = PassiveFailure {
-        service: last.service,
-        region: last.region,
-        health: Health::Degraded,
-        since: at(0),
-        last_seen: at(0),
-        relapses: 0,
-        affected: 2,
-        edges: 3,
-        rate: tidegate_domain::Bps::ZERO,
-        slowness: None,
-    };
-    for s in 40..1_000 {
-        last = second(s, 400, &[failure]);
-    }
-    assert_eq!((last.edges, last.degraded, last.slow), (3, 1, 2), "the third returns errors");
-    assert_eq!((last.slow_requests, last.slow_duration, last.slow_baseline), (1_200, Millis(480_000), Millis(24_000)));
-    // Once the site is healthy again, the sustained latency becomes the baseline.
-    let over = PassiveFailure { health: Health::Healthy, ..failure };
-    for s in 1_000..2_000 {
-        last = second(s, 400, &[over]);
-    }
-    assert_eq!(last.slow, 0);
-}
-
-/// One second of an edge's traffic to the site. `rows` gives (issued, failed, milliseconds each) per endpoint.
-fn endpoint_report(fleet: &Fleet, edge: &str, site: Site, rows: &[(u64, u64, u64)]) -> LoadEvent {
+/// One second of an edge's traffic to the site. `rows` gives (issued, failed) per endpoint.
+fn endpoint_report(fleet: &Fleet, edge: &str, site: Site, rows: &[(u64, u64)]) -> LoadEvent {
     let own = fleet.endpoints.iter().enumerate().filter(|(_, e)| (e.service, e.region) == site);
-    let row = |((i, _), (issued, errors, ms)): ((usize, &tidegate_domain::Endpoint), &(u64, u64, u64))| {
-        let timed = issued - errors;
-        EndpointLoad { endpoint: i.into(), issued: *issued, errors: *errors, timed, took: Millis(timed * ms) }
+    let row = |((i, _), (issued, errors)): ((usize, &tidegate_domain::Endpoint), &(u64, u64))| EndpointLoad {
+        endpoint: i.into(),
+        issued: *issued,
+        errors: *errors,
     };
     let rows: Vec<EndpointLoad> = own.zip(rows).map(row).collect();
     let sum = |of: fn(&EndpointLoad) -> u64| rows.iter().map(of).sum::<u64>();
-    let counts = region_load(&fleet.regions[site.1.at()].name.to_string(), sum(|r| r.issued), sum(|r| r.errors));
-    let load = RegionLoad { timed: sum(|r| r.timed), took: Millis(sum(|r| r.took.0)), ..counts };
+    let load = region_load(&fleet.regions[site.1.at()].name.to_string(), sum(|r| r.issued), sum(|r| r.errors));
     let classes = vec![class_load(&format!("{}/eu", fleet.services[site.0.at()].name), load)];
     let endpoints = EndpointLoads { revision: fleet.revision, rows };
     LoadEvent::Reported { edge: edge.to_owned(), group: "edge-de".to_owned(), stream: 1, classes, endpoints }
@@ -241,7 +194,7 @@ fn site_of_four() -> (Fleet, Site, Vec<EndpointIx>) {
 #[test]
 fn failing_endpoint_is_an_outlier_and_excluded_from_its_site() {
     let (fleet, site, own) = site_of_four();
-    let measure = |rows: &[(u64, u64, u64)], revision: tidegate_domain::Revision| {
+    let measure = |rows: &[(u64, u64)], revision: tidegate_domain::Revision| {
         let mut window = TrafficWindow::default();
         for edge in ["a", "b", "c"] {
             let mut load = endpoint_report(&fleet, edge, site, rows);
@@ -253,15 +206,15 @@ fn failing_endpoint_is_an_outlier_and_excluded_from_its_site() {
         let outliers: Vec<_> = outliers.iter().map(|e| (e.endpoint, e.traffic.edges, e.traffic.errors)).collect();
         (traffic[0].issued, traffic[0].errors, outliers)
     };
-    let one = [(25, 0, 1), (25, 10, 1), (25, 0, 1), (25, 1, 1)];
+    let one = [(25, 0), (25, 10), (25, 0), (25, 1)];
     assert_eq!(measure(&one, fleet.revision), (225, 3, vec![(own[1], 3, 30)]));
     assert_eq!(measure(&one, tidegate_domain::Revision([9; 32])), (300, 33, vec![]), "another fleet's indexes");
-    let most = [(25, 10, 1), (25, 10, 1), (25, 10, 1), (25, 0, 1)];
+    let most = [(25, 10), (25, 10), (25, 10), (25, 0)];
     assert_eq!(measure(&most, fleet.revision), (300, 90, vec![]), "the whole site is failing");
     // The endpoint was ejected after three failures per edge. In the second case its siblings have too few samples to
     // compare with.
-    assert_eq!(measure(&[(40, 0, 1), (3, 3, 1), (40, 0, 1), (40, 0, 1)], fleet.revision).2, [(own[1], 3, 9)]);
-    assert_eq!(measure(&[(6, 0, 1), (20, 9, 1), (6, 0, 1), (6, 0, 1)], fleet.revision).2, []);
+    assert_eq!(measure(&[(40, 0), (3, 3), (40, 0), (40, 0)], fleet.revision).2, [(own[1], 3, 9)]);
+    assert_eq!(measure(&[(6, 0), (20, 9), (6, 0), (6, 0)], fleet.revision).2, []);
 }
 
 #[test]
@@ -278,7 +231,7 @@ fn only_edge_compares_a_failing_endpoint_with_the_few_responses_of_its_sibling()
     for (case, edges, sibling, successful, own, is_outlier) in cases {
         let mut window = TrafficWindow::default();
         for edge in edges {
-            let mut load = endpoint_report(&fleet, edge, site, &[(sibling.0, sibling.1, 1), (own.0, own.1, 1)]);
+            let mut load = endpoint_report(&fleet, edge, site, &[sibling, own]);
             let LoadEvent::Reported { classes, .. } = &mut load else { unreachable!() };
             classes[0].regions[0].successful = Some(successful);
             record(&mut window, &fleet, &load, 0);
@@ -291,10 +244,10 @@ fn only_edge_compares_a_failing_endpoint_with_the_few_responses_of_its_sibling()
 #[test]
 fn outliers_that_would_be_a_majority_leave_their_errors_with_the_site() {
     let (fleet, site, own) = site_of_four();
-    for (last, site_errors) in [((30, 0, 1), 0), ((0, 0, 1), 400)] {
+    for (last, site_errors) in [((30, 0), 0), ((0, 0), 400)] {
         let mut window = TrafficWindow { ejected: [(site, vec![own[0]])].into(), ..TrafficWindow::default() };
         for edge in ["a", "b"] {
-            let rows = [(0, 0, 1), (200, 200, 1), (30, 0, 1), last];
+            let rows = [(0, 0), (200, 200), (30, 0), last];
             record(&mut window, &fleet, &endpoint_report(&fleet, edge, site, &rows), 0);
         }
         assert_eq!(window.traffic(at(0)).0[0].errors, site_errors);
@@ -302,7 +255,7 @@ fn outliers_that_would_be_a_majority_leave_their_errors_with_the_site() {
 }
 
 /// The seconds in which the window reports an outlier. Two edges send each second's rows.
-fn seconds_with_outliers(seconds: &[[(u64, u64, u64); 4]]) -> Vec<u64> {
+fn seconds_with_outliers(seconds: &[[(u64, u64); 4]]) -> Vec<u64> {
     let (fleet, site, _) = site_of_four();
     let mut window = TrafficWindow::default();
     let mut with_outliers = Vec::new();
@@ -321,7 +274,7 @@ fn seconds_with_outliers(seconds: &[[(u64, u64, u64); 4]]) -> Vec<u64> {
 
 #[test]
 fn endpoints_that_recover_last_from_shared_errors_are_no_outliers() {
-    let (good, bad) = ((25, 0, 1), (25, 25, 1));
+    let (good, bad) = ((25, 0), (25, 25));
     let mut seconds = vec![[bad; 4], [bad; 4], [good, good, bad, bad]];
     seconds.extend([[good; 4]; 12]);
     assert_eq!(seconds_with_outliers(&seconds), Vec::<u64>::new());
@@ -329,7 +282,7 @@ fn endpoints_that_recover_last_from_shared_errors_are_no_outliers() {
 
 #[test]
 fn endpoint_that_keeps_failing_after_shared_errors_becomes_an_outlier() {
-    let (good, bad) = ((25, 0, 1), (25, 25, 1));
+    let (good, bad) = ((25, 0), (25, 25));
     let mut seconds = vec![[bad; 4]];
     seconds.extend([[good, good, good, bad]; 12]);
     assert_eq!(seconds_with_outliers(&seconds), [6, 7, 8, 9, 10, 11, 12]);
@@ -337,39 +290,18 @@ fn endpoint_that_keeps_failing_after_shared_errors_becomes_an_outlier() {
 
 #[test]
 fn endpoint_that_failed_alone_stays_an_outlier_while_proxies_eject_it() {
-    let (good, ejected) = ((25, 0, 1), (0, 0, 1));
-    let mut seconds = vec![[good, good, good, (3, 3, 1)]];
+    let (good, ejected) = ((25, 0), (0, 0));
+    let mut seconds = vec![[good, good, good, (3, 3)]];
     seconds.extend([[good, good, good, ejected]; 5]);
     assert_eq!(seconds_with_outliers(&seconds), [0, 1, 2, 3, 4, 5]);
 }
 
 #[test]
 fn endpoint_that_failed_most_of_a_quiet_second_alone_stays_an_outlier() {
-    let (good, idle) = ((25, 0, 1), (0, 0, 1));
-    let mut seconds = vec![[good, good, good, idle], [idle, idle, idle, (3, 3, 1)]];
+    let (good, idle) = ((25, 0), (0, 0));
+    let mut seconds = vec![[good, good, good, idle], [idle, idle, idle, (3, 3)]];
     seconds.extend([[good, good, good, idle]; 5]);
     assert_eq!(seconds_with_outliers(&seconds), [1, 2, 3, 4, 5, 6]);
-}
-
-#[test]
-fn slow_endpoint_is_an_outlier() {
-    let (fleet, site, own) = site_of_four();
-    let mut window = TrafficWindow::default();
-    let mut second = |s: u64, ms: u64| {
-        for edge in ["a", "b"] {
-            let rows = [(25, 0, 20), (25, 0, 20), (25, 0, ms), (25, 0, 20)];
-            record(&mut window, &fleet, &endpoint_report(&fleet, edge, site, &rows), s * 1_000);
-        }
-        window.expire(at(s * 1_000));
-        window.learn(&[], at(s * 1_000));
-        window.traffic(at(s * 1_000))
-    };
-    assert!((0..40).all(|s| second(s, 20).1.is_empty()));
-    let (region_load, outliers) = (40..46).map(|s| second(s, 400)).last().unwrap();
-    assert_eq!((region_load[0].slow, region_load[0].edges), (0, 2));
-    let slow = &outliers[0];
-    assert_eq!((outliers.len(), slow.endpoint, slow.traffic.slow, slow.traffic.edges), (1, own[2], 2, 2));
-    assert!(slow.traffic.slow_duration.0 / slow.traffic.slow_requests > 300);
 }
 
 /// Two thousand endpoints, every tenth of which fails: the view stays small.
@@ -387,7 +319,7 @@ fn rows_are_bounded() {
     for region in &regions {
         let count = fleet.endpoints.iter().filter(|e| e.region == *region).count();
         // Few enough that all fit, except in the last regions.
-        let rows: Vec<(u64, u64, u64)> = (0..count).map(|i| if i < 16 { (20, 20, 1) } else { (20, 0, 1) }).collect();
+        let rows: Vec<(u64, u64)> = (0..count).map(|i| if i < 16 { (20, 20) } else { (20, 0) }).collect();
         for edge in ["a", "b"] {
             let load = endpoint_report(&fleet, &format!("{edge}{}", region.0), (site.0, *region), &rows);
             record(&mut window, &fleet, &load, 0);
@@ -420,8 +352,7 @@ fn bench_thousand_edges() {
     let fleet = large(services);
     let names = NameIndex::of(&fleet);
     let (mut window, mut demand) = (TrafficWindow::default(), Demand::default());
-    let timed = RegionLoad { timed: 20, took: Millis(400), ..region_load(REGION, 20, 0) };
-    let class = |i| class_load(&format!("s{i}/all"), timed.clone());
+    let class = |i| class_load(&format!("s{i}/all"), region_load(REGION, 20, 0));
     let mut load = reported("", 1, (0..services).map(class).collect());
     let (mut taken, mut cycled) = (Duration::ZERO, Duration::ZERO);
     for second in 0..6 {
@@ -436,24 +367,10 @@ fn bench_thousand_edges() {
         let begun = Instant::now();
         demand.settle(&fleet, now);
         window.expire(now);
-        window.learn(&[], now);
         let (traffic, _) = window.traffic(now);
         assert_eq!((traffic.len(), traffic[0].edges), (services, edges));
         assert!(demand.measured().len() <= services);
         cycled = begun.elapsed();
     }
     println!("{edges} edges, {services} services: a second's reports {taken:?}, a cycle {cycled:?}");
-}
-
-#[test]
-fn region_with_a_similar_delay_is_slow_beside_a_slow_one() {
-    let site = |region, baseline_ms: u64, ms: u64| {
-        let (key, baseline_us) = ((GroupIx(0), ServiceIx(0), RegionIx(region)), Some(baseline_ms * 1_000));
-        let sum = RequestCounts::new(50, 0, 50, Millis(50 * ms));
-        let traffic = edge_traffic(key, &WindowTotals { sum, ..WindowTotals::default() }, baseline_us, 1, at(0));
-        ((key.1, key.2), GroupTraffic { baseline_us: Some(baseline_us), traffic, latency: sum.timed })
-    };
-    let mut regions = [site(0, 20, 80), site(1, 20, 51), site(2, 20, 50), site(3, 200, 260)];
-    share_slowness(&mut regions);
-    assert_eq!(regions.map(|(_, own)| own.traffic.unwrap().slow), [1, 1, 0, 0]);
 }

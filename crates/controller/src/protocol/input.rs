@@ -136,10 +136,6 @@ pub struct EndpointLoad {
     pub issued: u64,
     /// Requests that failed.
     pub errors: u64,
-    /// Successful responses that the edge timed.
-    pub timed: u64,
-    /// Total latency of the timed responses.
-    pub took: Millis,
 }
 
 /// One region of a class in a load report.

@@ -26,10 +26,10 @@ pub(crate) fn drop_unused_measurements(input: &mut CycleInput, output: &CycleOut
     }
 }
 
-/// All rows of the services that have errors, slow requests or failing endpoints, or whose traffic was diverted.
+/// All rows of the services that have errors or failing endpoints, or whose traffic was diverted.
 fn traffic_with_problems(input: &CycleInput, output: &CycleOutput) -> Vec<TrafficStats> {
     let mut has_problem = vec![false; input.fleet.services.len()];
-    for row in input.view.traffic.iter().filter(|row| row.errors > 0 || row.slow > 0) {
+    for row in input.view.traffic.iter().filter(|row| row.errors > 0) {
         has_problem[row.service.at()] = true;
     }
     for state in [&input.state, &output.state] {

@@ -36,13 +36,13 @@ pub(crate) fn evaluate(inputs: &Inputs<'_>, sums: &RegionStats) -> Vec<FollowedF
     let Inputs { before, now, .. } = *inputs;
     let mut found: Vec<FollowedFailure> = Vec::new();
     // If the origin carries traffic again and is healthy, failures at the receivers are their own.
-    let is_healthy = |service, from, slow| sums.get(&(service, from)).is_some_and(|s| s.is_healthy(slow));
+    let is_healthy = |service, from| sums.get(&(service, from)).is_some_and(EdgeStats::is_healthy);
     for f in before.followed_failures.iter().filter(|f| f.until > now) {
-        if is_healthy(f.service, f.from, f.slow) {
+        if is_healthy(f.service, f.from) {
             continue;
         }
         let rate = u64::from(f.origin_rate.get());
-        let origin = Origin { service: f.service, region: f.from, since: None, rate, slow: f.slow };
+        let origin = Origin { service: f.service, region: f.from, since: None, rate };
         match origin.worst(sums, &before.diversions, now) {
             Some((to, sum)) => {
                 found.push(FollowedFailure { to, rate: sum.rate(), until: f.until.max(now + SUPPRESSION_TIME), ..*f })
@@ -53,7 +53,7 @@ pub(crate) fn evaluate(inputs: &Inputs<'_>, sums: &RegionStats) -> Vec<FollowedF
     for failure in before.passive_failures.iter().filter(|f| matches!(f.health, Health::Degraded | Health::Down)) {
         let known = found.iter().any(|f| (f.service, f.from) == (failure.service, failure.region));
         let origin = Origin::of(failure, sums);
-        if known || is_healthy(failure.service, failure.region, origin.slow) {
+        if known || is_healthy(failure.service, failure.region) {
             continue;
         }
         let Some((to, sum)) = origin.worst(sums, &before.diversions, now) else { continue };
@@ -65,7 +65,6 @@ pub(crate) fn evaluate(inputs: &Inputs<'_>, sums: &RegionStats) -> Vec<FollowedF
             until: now + hold(failure),
             origin_rate: failure.rate,
             rate: sum.rate(),
-            slow: origin.slow,
         });
     }
     found.sort_unstable();
@@ -84,7 +83,6 @@ struct Origin {
     since: Option<Mono>,
     /// Its error rate in basis points.
     rate: u64,
-    slow: bool,
 }
 
 impl Origin {
@@ -93,13 +91,7 @@ impl Origin {
         let measured = sums.get(&(failure.service, failure.region)).map(EdgeStats::rate);
         let current = measured.filter(|rate| *rate >= TrafficStats::DEGRADED_RATE);
         let rate = u64::from(current.unwrap_or(failure.rate).get());
-        Self {
-            service: failure.service,
-            region: failure.region,
-            since: Some(failure.since),
-            rate,
-            slow: failure.slowness.is_some(),
-        }
+        Self { service: failure.service, region: failure.region, since: Some(failure.since), rate }
     }
 
     /// The receiver where the failure is most visible. Returns `None` if any receiver is healthy, since failures at the
@@ -126,9 +118,6 @@ impl Origin {
         let observed_since = self.since.map_or(diversion.since, |since| since.max(diversion.since));
         if sum.edges == 0 || observed_since + OBSERVATION_TIME > now {
             return ReceiverStatus::Undecided;
-        }
-        if self.slow {
-            return if sum.is_slow() { ReceiverStatus::Affected } else { ReceiverStatus::Healthy };
         }
         let baseline = u64::from(diversion.baseline.get());
         let excess = u64::from(sum.rate().get()).saturating_sub(baseline);

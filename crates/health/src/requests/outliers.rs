@@ -4,9 +4,8 @@
 //! The failure thresholds, ejection time and retries are defined in `stats` and `passive`. An outlier's errors count towards no
 //! region or provider verdict, and are excluded from the region's passive health statistics.
 //!
-//! An endpoint is an outlier if its failure rate exceeds its siblings' by five standard deviations, or if most edges
-//! find it slow and it takes twice as long as its siblings. While the service is already Degraded in the region, the
-//! region is evaluated as a whole.
+//! An endpoint is an outlier if its failure rate exceeds its siblings' by five standard deviations. While the service
+//! is already Degraded in the region, the region is evaluated as a whole.
 //!
 //! If only one edge is busy in the region, the endpoint must also fail at least 20 of its requests, and at least half of
 //! them. It is then Degraded. This does not apply with session affinity, where one user's errors all reach one endpoint.
@@ -104,12 +103,11 @@ pub(crate) fn evaluate(
         let is_shared = failures.iter().any(|f| (f.service, f.region) == site && f.health != Health::Healthy);
         let is_outdated = !found.contains_key(endpoint) && has_just_recovered(*endpoint);
         let is_needed = view.needed_outliers.contains(endpoint);
-        if is_shared || is_outdated || is_needed || !siblings_healthy || !is_worse(&report, sum, rest) {
+        if is_shared || is_outdated || is_needed || !siblings_healthy || !is_worse(sum, rest) {
             continue;
         }
-        if let Some(failure) = report.merge(found.get(endpoint), config.service, config.region, sum, now) {
-            found.insert(*endpoint, failure);
-        }
+        let failure = report.merge(found.get(endpoint), config.service, config.region, sum, now);
+        found.insert(*endpoint, failure);
     }
     let mut outliers = Vec::new();
     for (endpoint, failure) in found {
@@ -145,10 +143,8 @@ fn only_edges_problem(service: &Service, sum: &EdgeStats, rest: &EdgeStats) -> O
 }
 
 /// Whether the siblings are healthy and chance does not explain the difference from this endpoint.
-fn is_worse(report: &EdgeProblem, sum: &EdgeStats, rest: &EdgeStats) -> bool {
-    let slow = report.slowness.is_some();
-    let significant = || TrafficStats::is_high_outlier((sum.issued, sum.errors), (rest.issued, rest.errors));
-    rest.is_healthy(slow) && (slow || significant())
+fn is_worse(sum: &EdgeStats, rest: &EdgeStats) -> bool {
+    rest.is_healthy() && TrafficStats::is_high_outlier((sum.issued, sum.errors), (rest.issued, rest.errors))
 }
 
 /// Sibling counts for each service and region with a current or previous outlier.

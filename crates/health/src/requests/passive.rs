@@ -1,4 +1,6 @@
-//! Passive health checks: finds the services whose requests fail or are slow in one region, regardless of probes.
+//! Passive health checks: finds the services whose requests fail in one region, regardless of probes.
+//!
+//! Response times are no evidence here. They change with the mix of requests, as when a few users open a slow report.
 //!
 //! A proxy that has ejected a region's endpoints sends fewer than the 20 requests that a finding needs. It still counts
 //! once all its requests there have failed for five seconds, if they are at least three, no proxy gets a success there,
@@ -35,7 +37,7 @@ const UNCONFIRMED_REQUESTS_MIN: u64 = 100;
 type Site = (ServiceIx, RegionIx);
 
 impl EdgeProblem {
-    /// Merges this report with the previous failure. Returns `None` if the previous one stays unchanged.
+    /// Merges this report with the previous failure.
     pub(crate) fn merge(
         &self,
         previous: Option<&PassiveFailure>,
@@ -43,15 +45,7 @@ impl EdgeProblem {
         region: RegionIx,
         sum: &EdgeStats,
         now: Mono,
-    ) -> Option<PassiveFailure> {
-        let mut previous = previous.copied();
-        // Slowness does not extend a Down that was caused by errors.
-        if let Some(old) = previous.as_mut().filter(|old| self.slowness.is_some() && old.health == Health::Down) {
-            if now < old.last_seen + hold(old) {
-                return None;
-            }
-            old.health = Health::Healthy;
-        }
+    ) -> PassiveFailure {
         let (since, relapses, health) = match previous {
             // Keep the worse status until it expires.
             Some(old) if old.health == Health::Down => (old.since, old.relapses, Health::Down),
@@ -62,7 +56,7 @@ impl EdgeProblem {
             Some(old) => (now, (old.relapses + 1).min(RELAPSES_MAX), self.health),
             None => (now, 0, self.health),
         };
-        Some(PassiveFailure {
+        PassiveFailure {
             service,
             region,
             health,
@@ -72,8 +66,7 @@ impl EdgeProblem {
             affected: self.affected,
             edges: sum.edges,
             rate: sum.rate(),
-            slowness: self.slowness,
-        })
+        }
     }
 }
 
@@ -146,19 +139,17 @@ pub(crate) fn evaluate(
         let (service, region) = site;
         let Some(problem) = sum.problem().or_else(|| only_edges_problem(inputs, counts, sums, site)) else { continue };
         let is_active = stored.get(&site).is_some_and(|f| f.health != Health::Healthy);
-        let is_slow = problem.slowness.is_some();
         if is_seen_down(inputs, counts, site, sum.gets_through())
             || (!is_active && suppresses_failure(followed, &before.diversions, service, region, problem.health, now))
             // Endpoints with a stored failure are recovering from that, not from failed health checks.
             || (!stored.contains_key(&site) && has_just_recovered(inputs, counts, site))
-            || !has_healthy_sibling(inputs, counts, sums, &stored, site, is_slow)
-            || (sum.rate() < OUTAGE_RATE && fails_everywhere(fleet, &view.traffic, service, region, is_slow))
+            || !has_healthy_sibling(inputs, counts, sums, &stored, site)
+            || (sum.rate() < OUTAGE_RATE && fails_everywhere(fleet, &view.traffic, service, region))
         {
             continue;
         }
-        if let Some(failure) = problem.merge(found.get(&site), service, region, sum, now) {
-            found.insert(site, failure);
-        }
+        let failure = problem.merge(found.get(&site), service, region, sum, now);
+        found.insert(site, failure);
     }
     // If the requests fail wherever they go, the original region is no worse than the others and may be refilled.
     for failure in found.values_mut().filter(|f| f.health == Health::Degraded) {
@@ -205,11 +196,7 @@ fn only_edges_problem(
     let is_sticky = inputs.fleet.services[service.at()].upstream.affinity.is_some();
     let is_confirmed = rows.any(|row| row.region != region)
         || (is_sticky && sum.issued >= UNCONFIRMED_REQUESTS_MIN && sum.errors >= sum.issued);
-    (is_only_edge && passes_checks && is_confirmed).then_some(EdgeProblem {
-        health: Health::Degraded,
-        affected: 1,
-        slowness: None,
-    })
+    (is_only_edge && passes_checks && is_confirmed).then_some(EdgeProblem { health: Health::Degraded, affected: 1 })
 }
 
 /// Whether the site's endpoints are recovering from failed health checks, or just have. The statistics then still hold
@@ -245,8 +232,8 @@ fn is_seen_down(inputs: &Inputs<'_>, counts: &[EndpointVotes], (service, region)
         })
 }
 
-/// Whether the service is healthy in another region according to the edges (and not slow, if `check_latency`). If they
-/// measured no other region, it is enough that probers see another region healthy and that it has no passive failure.
+/// Whether the service is healthy in another region according to the edges. If they measured no other region, it is
+/// enough that probers see another region healthy and that it has no passive failure.
 /// If every measured region has errors, the service or its requests are the cause, and moving would not help.
 fn has_healthy_sibling(
     inputs: &Inputs<'_>,
@@ -254,12 +241,11 @@ fn has_healthy_sibling(
     sums: &RegionStats,
     stored: &BTreeMap<Site, PassiveFailure>,
     (service, region): Site,
-    check_latency: bool,
 ) -> bool {
     let of_service = sums.range((service, RegionIx(0))..).take_while(|((other, _), _)| *other == service);
     let mut others = of_service.filter(|((_, other), _)| *other != region).peekable();
     if others.peek().is_some() {
-        return others.any(|(_, sum)| sum.is_healthy(check_latency));
+        return others.any(|(_, sum)| sum.is_healthy());
     }
     inputs.endpoints_of(service).iter().any(|&endpoint| {
         let other = inputs.fleet.endpoints[endpoint].region;
@@ -270,16 +256,10 @@ fn has_healthy_sibling(
 
 /// Whether the client groups that use the region have the problem in every region that they use, in several providers.
 /// Their own edges are then the likely cause, whatever other groups see.
-fn fails_everywhere(
-    fleet: &Fleet,
-    rows: &[TrafficStats],
-    service: ServiceIx,
-    region: RegionIx,
-    check_latency: bool,
-) -> bool {
+fn fails_everywhere(fleet: &Fleet, rows: &[TrafficStats], service: ServiceIx, region: RegionIx) -> bool {
     let own = rows.iter().filter(|t| t.service == service);
     let groups: Vec<_> = own.clone().filter(|t| t.region == region).map(|t| t.group).collect();
     let others = summed(own.filter(|t| t.region != region && groups.contains(&t.group)).map(|t| (t.region, t)));
     others.keys().any(|other| fleet.provider_of(*other) != fleet.provider_of(region))
-        && !others.values().any(|sum| sum.is_healthy(check_latency))
+        && !others.values().any(EdgeStats::is_healthy)
 }

@@ -64,14 +64,11 @@ pub(crate) fn discard(
     slowdowns.services
 }
 
-/// The extent of each service's errors and slowness at the edges. Slowness does not count beside a failing region,
-/// whose retries may be its cause.
+/// The extent of each service's errors at the edges.
 fn measured_extents(fleet: &Fleet, sums: &RegionStats) -> BTreeMap<ServiceIx, Extent> {
     let sums: Vec<_> = sums.iter().collect();
     let extent = |own: &[(&(ServiceIx, RegionIx), &EdgeStats)]| {
-        let check_latency = own.iter().all(|(_, sum)| sum.rate() < TrafficStats::FAILING_RATE);
-        let is_affected =
-            |sum: &EdgeStats| (sum.errors >= ERRORS_MIN && !sum.is_healthy(false)) || (check_latency && sum.is_slow());
+        let is_affected = |sum: &EdgeStats| sum.errors >= ERRORS_MIN && !sum.is_healthy();
         let regions: Vec<_> = own.iter().map(|((_, region), sum)| (*region, is_affected(sum))).collect();
         let ((service, _), _) = own[0];
         (*service, slowdown::measured(fleet, &regions))

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Bps, EndpointIx, Health, Millis, Observations, PathFailure, PathFrom, PlannerState, RegionIx, ServiceIx, Slowness,
-    TrafficStats,
+    Bps, EndpointIx, Health, Observations, PathFailure, PathFrom, PlannerState, RegionIx, ServiceIx, TrafficStats,
 };
 
 /// A single edge's report never makes anything Down.
@@ -27,16 +26,10 @@ pub(crate) struct EdgeStats {
     degraded: u32,
     failing: u32,
     succeeding: u32,
-    slow: u32,
     pub(crate) issued: u64,
     pub(crate) errors: u64,
-    slow_requests: u64,
-    slow_duration: u64,
-    slow_baseline: u64,
     /// Most edges of some group see significantly fewer errors than the rest, so the region is not the cause.
     errors_contradicted: bool,
-    /// Most edges of some group see it healthy and fast, so it is not slow either.
-    slowness_contradicted: bool,
     /// The region shares a slowdown with all others, or may turn out to.
     pub(crate) is_excused: bool,
 }
@@ -45,7 +38,6 @@ pub(crate) struct EdgeStats {
 pub(crate) struct EdgeProblem {
     pub(crate) health: Health,
     pub(crate) affected: u32,
-    pub(crate) slowness: Option<Slowness>,
 }
 
 impl EdgeStats {
@@ -56,12 +48,6 @@ impl EdgeStats {
         self.succeeding = self.succeeding.saturating_add(row.succeeding);
         self.issued = self.issued.saturating_add(row.issued);
         self.errors = self.errors.saturating_add(row.errors);
-        self.slow = self.slow.saturating_add(row.slow);
-        self.slow_requests = self.slow_requests.saturating_add(row.slow_requests);
-        self.slow_duration = self.slow_duration.saturating_add(row.slow_duration.0);
-        self.slow_baseline = self.slow_baseline.saturating_add(row.slow_baseline.0);
-        let with_errors = row.degraded.saturating_add(row.failing);
-        self.slowness_contradicted |= row.edges > 0 && !is_majority(with_errors.saturating_add(row.slow), row.edges);
     }
     /// Compares one group's edges, which are included in this sum, with all the others. The difference must be
     /// significant, because among many groups a few requests will always succeed somewhere by chance.
@@ -82,23 +68,18 @@ impl EdgeStats {
     pub(crate) fn admits_down(&self) -> bool {
         !is_majority(self.succeeding, self.edges)
     }
-    /// Most edges find it slow.
-    pub(crate) fn is_slow(&self) -> bool {
-        is_majority(self.slow, self.edges)
-    }
-    /// Whether it is slow, or has errors that may grow into a problem.
+    /// Whether it has errors that may grow into a problem.
     pub(crate) fn has_first_signs(&self) -> bool {
-        self.is_slow() || (self.errors > 1 && self.rate() >= FIRST_SIGNS_RATE)
+        self.errors > 1 && self.rate() >= FIRST_SIGNS_RATE
     }
-    /// Whether it is healthy enough to take over traffic, by error rate and, if `check_latency`, also by latency.
-    pub(crate) fn is_healthy(&self, check_latency: bool) -> bool {
-        self.edges > 0 && self.rate() < TrafficStats::DEGRADED_RATE && !(check_latency && self.is_slow())
+    /// Whether its error rate is low enough to take over traffic.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.edges > 0 && self.rate() < TrafficStats::DEGRADED_RATE
     }
-    /// The problem that these statistics show on their own, if any. Slowness never makes anything Down.
+    /// The problem that these statistics show on their own, if any.
     pub(crate) fn problem(&self) -> Option<EdgeProblem> {
         let enough_errors = self.errors >= ERRORS_MIN;
         let with_errors = self.degraded.saturating_add(self.failing);
-        let slow_or_failing = self.slow.saturating_add(if enough_errors { with_errors } else { 0 });
         let shows_errors = |affected: u32, rate: Bps| {
             enough_errors && !self.errors_contradicted && is_majority(affected, self.edges) && self.rate() >= rate
         };
@@ -106,11 +87,9 @@ impl EdgeStats {
         if self.edges < EDGES_MIN || (self.is_excused && !is_outage) {
             None
         } else if shows_errors(self.failing, TrafficStats::FAILING_RATE) {
-            Some(EdgeProblem { health: Health::Down, affected: self.failing, slowness: None })
+            Some(EdgeProblem { health: Health::Down, affected: self.failing })
         } else if shows_errors(with_errors, TrafficStats::DEGRADED_RATE) {
-            Some(EdgeProblem { health: Health::Degraded, affected: with_errors, slowness: None })
-        } else if self.slow > 0 && !self.slowness_contradicted && is_majority(slow_or_failing, self.edges) {
-            Some(EdgeProblem { health: Health::Degraded, affected: self.slow, slowness: Some(self.slowness()) })
+            Some(EdgeProblem { health: Health::Degraded, affected: with_errors })
         } else {
             None
         }
@@ -119,13 +98,7 @@ impl EdgeStats {
     pub(crate) fn unconfirmed_problem(&self) -> Option<EdgeProblem> {
         let rate_min = if self.is_excused { OUTAGE_RATE } else { TrafficStats::FAILING_RATE };
         let is_clear = self.errors >= TrafficStats::SAMPLES_MIN && self.rate() >= rate_min;
-        (self.edges == 1 && is_clear).then_some(EdgeProblem { health: Health::Degraded, affected: 1, slowness: None })
-    }
-    fn slowness(&self) -> Slowness {
-        let requests = self.slow_requests.max(1);
-        let mean = Millis(self.slow_duration / requests);
-        let baseline = Millis(self.slow_baseline.div_ceil(requests));
-        Slowness { mean, baseline }
+        (self.edges == 1 && is_clear).then_some(EdgeProblem { health: Health::Degraded, affected: 1 })
     }
 }
 

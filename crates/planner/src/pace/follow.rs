@@ -12,7 +12,7 @@ use crate::health::ERRORS_MIN;
 use std::collections::BTreeMap;
 use tidegate_domain::{Bps, Diversion, Health, PassiveFailure, RegionIx, ServiceIx, TrafficStats};
 
-/// Describes a receiver that shows at least half of the origin's excess error rate, or that is slow like the origin.
+/// Describes a receiver that shows at least half of the origin's excess error rate.
 ///
 /// INVARIANT: no step of a drain, or away from a gray region, goes to such a receiver while the origin is failing
 /// passive checks or recently was (test `no_step_goes_to_a_receiver_with_half_the_error_rate`).
@@ -24,9 +24,8 @@ pub(crate) fn follows(cx: &PlanningContext, split: usize, losses: &[RegionIx], g
         f.health != Health::Down || cx.location_of(cx.backend_of(split), f.region).status == LocationStatus::Degraded
     };
     let is_origin = |f: &&PassiveFailure| by_steps(f) && losses.contains(&f.region);
-    let origins = cx.passive_failures(service).iter().filter(is_origin);
-    let (slow, with_errors): (Vec<_>, Vec<_>) = origins.partition(|f| f.slowness.is_some());
-    errors_follow(cx, service, &with_errors, gains).or_else(|| slowness_follows(cx, service, slow.first()?, gains))
+    let origins: Vec<&PassiveFailure> = cx.passive_failures(service).iter().filter(is_origin).collect();
+    errors_follow(cx, service, &origins, gains)
 }
 
 /// The regions that took over traffic from regions failing passive checks, in this cycle or earlier. An entry is
@@ -65,9 +64,6 @@ pub(crate) fn diversions(cx: &PlanningContext, draft: &Draft) -> Vec<Diversion> 
 struct Measured {
     issued: u64,
     errors: u64,
-    edges: u32,
-    /// The edges that find it slow.
-    slow: u32,
 }
 
 impl Measured {
@@ -76,8 +72,6 @@ impl Measured {
         for row in cx.q.view.traffic.iter().filter(|t| (t.service, t.region) == (service, region)) {
             sum.issued = sum.issued.saturating_add(row.issued);
             sum.errors = sum.errors.saturating_add(row.errors);
-            sum.edges = sum.edges.saturating_add(row.edges);
-            sum.slow = sum.slow.saturating_add(row.slow);
         }
         sum
     }
@@ -85,7 +79,7 @@ impl Measured {
 
 /// The error rate that edges see in a region.
 fn error_rate(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> Bps {
-    let Measured { issued, errors, .. } = Measured::of(cx, service, region);
+    let Measured { issued, errors } = Measured::of(cx, service, region);
     if issued == 0 { Bps::ZERO } else { TrafficStats::rate(issued, errors) }
 }
 
@@ -98,7 +92,7 @@ fn errors_follow(
 ) -> Option<String> {
     let origin = origins.iter().max_by_key(|f| f.rate)?;
     let rates = gains.iter().filter_map(|region| {
-        let Measured { issued, errors, .. } = Measured::of(cx, service, *region);
+        let Measured { issued, errors } = Measured::of(cx, service, *region);
         (errors >= ERRORS_MIN).then(|| (*region, TrafficStats::rate(issued, errors)))
     });
     let (receiver, rate) = rates.max_by_key(|(_, rate)| *rate)?;
@@ -110,21 +104,6 @@ fn errors_follow(
     let rate = percent(rate);
     let before = percent(origin.rate);
     Some(format!("the problem follows the traffic: {rate} of the requests fail in {to}, {before} failed in {from}"))
-}
-
-/// Describes a receiver that most of its edges also find slow.
-fn slowness_follows(
-    cx: &PlanningContext,
-    service: ServiceIx,
-    origin: &PassiveFailure,
-    gains: &[RegionIx],
-) -> Option<String> {
-    let mut receivers = gains.iter().map(|region| (*region, Measured::of(cx, service, *region)));
-    let (receiver, sum) = receivers.find(|(_, sum)| u64::from(sum.slow) * 2 > u64::from(sum.edges))?;
-    let Measured { slow, edges, .. } = sum;
-    let to = &cx.q.fleet.regions[receiver.at()].name;
-    let from = &cx.q.fleet.regions[origin.region.at()].name;
-    Some(format!("the problem follows the traffic: {slow} of {edges} edges find {to} slow, as {from} is"))
 }
 
 /// Formats a share with exactly two decimals: `12.30 %`.

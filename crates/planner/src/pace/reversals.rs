@@ -96,7 +96,7 @@ fn reverses(cx: &PlanningContext, split: usize, mut raised: impl Iterator<Item =
 /// Whether the split could stay where it is: none of its regions is drained or returns errors.
 fn is_optional(cx: &PlanningContext, split: usize) -> bool {
     let must_leave = |region: RegionIx| {
-        let has_errors = |f: &PassiveFailure| f.region == region && f.health != Health::Healthy && f.slowness.is_none();
+        let has_errors = |f: &PassiveFailure| f.region == region && f.health != Health::Healthy;
         cx.location(split, region).drain.is_some() || cx.passive_failures(cx.service_of(split)).iter().any(has_errors)
     };
     !cx.weighted_regions(split).filter(|region| region.at() < cx.regions).any(must_leave)

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use tidegate_domain::{
     Alarm, ApiCause, ApiImpairment, Bps, CutOffCause, CutOffProber, EndpointIx, Finding, Fleet, FollowedFailure,
     GroupIx, Health, Move, Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Plan, PlannerState, Reason,
-    RegionIx, Slowness, user_path_message,
+    RegionIx, user_path_message,
 };
 
 /// Describes a reason, without a full stop: `drained by drain 7`. Decision records store this text for each move.
@@ -46,9 +46,6 @@ pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
         }
         Reason::RequestErrors { affected, edges, rate } => {
             format!("{affected} of {edges} edges see {rate} of their requests fail there")
-        }
-        Reason::Slow { affected, edges, slowness } => {
-            format!("{} there", slowness_message(*affected, *edges, *slowness))
         }
         Reason::UserPath { affected, eligible } => user_path_message(usize::from(*affected), usize::from(*eligible)),
         Reason::Recovering { left } => format!("is responding again and must stay healthy for {left} more"),
@@ -172,11 +169,6 @@ pub fn cut_off_message(cut: &CutOffProber) -> String {
             "reports {failing} of {targets} targets in {providers} providers as failing, but {others} or more other probers see them healthy"
         ),
     }
-}
-
-/// For example `3 of 4 edges see 410 ms instead of 20 ms`.
-fn slowness_message(affected: u32, edges: u32, Slowness { mean, baseline }: Slowness) -> String {
-    format!("{affected} of {edges} edges see {} ms instead of {} ms", mean.0, baseline.0)
 }
 
 /// Describes the evidence that a provider's API is impaired, without a full stop.
@@ -304,16 +296,11 @@ fn path_finding(failures: &[PathFailure], fleet: &Fleet) -> Option<Finding> {
 fn describe_passive_failure(failure: &PassiveFailure) -> Option<(&'static str, String)> {
     let status = match failure.health {
         Health::Down => "failing",
-        Health::Degraded if failure.slowness.is_some() => "slow",
         Health::Degraded => "erring",
         Health::Healthy | Health::Unknown => return None,
     };
     let PassiveFailure { affected, edges, rate, .. } = failure;
-    let evidence = match failure.slowness {
-        Some(slowness) => slowness_message(*affected, *edges, slowness),
-        None => format!("{affected} of {edges} edges see {rate} of their requests fail there"),
-    };
-    Some((status, evidence))
+    Some((status, format!("{affected} of {edges} edges see {rate} of their requests fail there")))
 }
 
 fn followed_finding(failure: &FollowedFailure, fleet: &Fleet) -> Option<Finding> {
@@ -321,11 +308,8 @@ fn followed_finding(failure: &FollowedFailure, fleet: &Fleet) -> Option<Finding>
     let from = region(failure.from)?;
     let to = region(failure.to)?;
     let FollowedFailure { origin_rate: before, rate, .. } = failure;
-    let evidence = if failure.slow {
-        format!("most edges find {to} slow since it took over traffic from {from}")
-    } else {
-        format!("{before} of the requests failed in {from}, and {rate} in {to} since it took over the traffic")
-    };
+    let evidence =
+        format!("{before} of the requests failed in {from}, and {rate} in {to} since it took over the traffic");
     let name = fleet.services.get(failure.service.at())?.name.to_string();
     Some(Finding {
         kind: "service",

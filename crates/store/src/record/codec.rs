@@ -86,21 +86,26 @@ impl<M, T: Wire<M>> Wire<M> for Arc<T> {
 /// Implements [`Wire`] for structs whose message has one field for each of theirs.
 ///
 /// `grace as grace_ms` gives the message's name for a field. The fields after `;` are decoded with [`required`].
+/// The message's [`retired`] fields follow in parentheses.
 /// A function in square brackets after the fields validates the decoded value.
 macro_rules! mirror {
     ($($name:ident => $msg:path {
         $($field:ident $(as $wire_name:ident)?),* $(; $($nested:ident),*)?
-    } $([$validate:path])?)*) => {$(
+    } $(($($retired:ident),*))? $([$validate:path])?)*) => {$(
         impl $crate::record::codec::Wire<$msg> for $name {
             fn to_wire(&self) -> $msg {
                 use $crate::record::codec::Wire;
                 let Self { $($field,)* $($($nested,)*)? } = self;
                 $(let $field = Wire::to_wire($field);)*
-                $msg { $($($wire_name:)? $field,)* $($($nested: Some(Wire::to_wire($nested)),)*)? }
+                $msg {
+                    $($($wire_name:)? $field,)*
+                    $($($nested: Some(Wire::to_wire($nested)),)*)?
+                    $($($retired: Default::default(),)*)?
+                }
             }
             fn from_wire(_: &'static str, msg: $msg) -> Result<Self, $crate::record::codec::RecordError> {
                 use $crate::record::codec;
-                let $msg { $($($wire_name:)? $field,)* $($($nested,)*)? } = msg;
+                let $msg { $($($wire_name:)? $field,)* $($($nested,)*)? $($($retired: _,)*)? } = msg;
                 let value = Self {
                     $($field: codec::parse(concat!(stringify!($name), ".", stringify!($field)), $field)?,)*
                     $($($nested: codec::required(concat!(stringify!($name), ".", stringify!($nested)), $nested)?,)*)?

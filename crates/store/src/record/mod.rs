@@ -65,6 +65,7 @@ pub use planned::{
 pub use recorder::Recorder;
 pub use replay::{ReplayError, ReplayOutcome, output_hash, replay};
 pub use report::{decode_report, encode_report};
+pub use retired::without_retired_fields;
 pub use rollout::{Rollout, decode_rollout, encode_rollout};
 pub use rows::{
     Batch, LeaderRow, LeaseRow, Row, decode_batch, decode_leader_row, decode_lease, decode_row, encode_batch,

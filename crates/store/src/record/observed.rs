@@ -18,8 +18,8 @@ record! {
 }
 
 mirror! {
-    TrafficStats => w::Traffic { service, region, group, edges, degraded, failing, succeeding, issued, errors, slow,
-        slow_requests, slow_duration as slow_ms, slow_baseline as baseline_ms }
+    TrafficStats => w::Traffic { service, region, group, edges, degraded, failing, succeeding, issued, errors }
+        (slow, slow_requests, slow_ms, baseline_ms)
     EndpointTraffic => w::EndpointTraffic { endpoint; traffic }
     SiteSignal => w::SiteSignal { region, service, group, failing, partly_failing }
     CellView => w::CellView { quotas as quotas_mrps, places_workers }

@@ -6,7 +6,7 @@ use tidegate_domain::{
     ApiCause, ApiImpairment, ClassIx, ClassSplit, CutOffCause, CutOffProber, CycleInput, CycleOutput, DisplacedShare,
     Diversion, EndpointHealth, EndpointIx, FollowedFailure, Health, LowVisibility, LoweredWeight, Mono, Outlier,
     Partition, PassiveFailure, PathFailure, PathFrom, PidState, Plan, PlannerState, Ramp, Reversal, Serving,
-    SharedSlowdown, Slowness, Subject, SuspectedPath, Verdict, Vote, WeightSnapshot,
+    SharedSlowdown, Subject, SuspectedPath, Verdict, Vote, WeightSnapshot,
 };
 use tidegate_proto::record as w;
 
@@ -29,14 +29,13 @@ mirror! {
     Partition => w::Partition { since, lost }
     ApiImpairment => w::ApiImpairment { provider, since; cause }
     PassiveFailure => w::PassiveFailure { service, region, health, since, last_seen, relapses, affected, edges,
-        rate as rate_bps, slowness }
-    Slowness => w::Slowness { mean as mean_ms, baseline as baseline_ms }
+        rate as rate_bps } (slowness)
     PathFailure => w::PathFailure { to, service, recoveries, since, healthy_since, failing, near, healthy, elsewhere; from }
     SuspectedPath => w::SuspectedPath { to, since; from }
     Outlier => w::Outlier { endpoint; failure }
     Diversion => w::Diversion { service, from, to, since, at, baseline as baseline_bps }
     FollowedFailure => w::FollowedFailure { service, from, to, since, until, origin_rate as origin_bps,
-        rate as rate_bps, slow }
+        rate as rate_bps } (slow)
     LowVisibility => w::LowVisibility { provider, until }
     DisplacedShare => w::DisplacedShare { class, group, region, share as share_bps }
     EndpointHealth => w::EndpointHealth { health, since, healthy_since, recoveries }

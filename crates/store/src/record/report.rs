@@ -1,6 +1,6 @@
 //! Encodes the planner's report: reasons, moves and alarms.
 
-use crate::record::codec::{Field, RecordError, Wire, mirror, missing, parse, record, required, values};
+use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, required, values};
 use tidegate_domain::{
     Alarm, ClassIx, CycleReport, Disposition, MilliRps, Millis, Move, Reason, Reasons, RegionReport, ServiceIx,
     SplitReport,
@@ -63,9 +63,6 @@ impl Wire<w::Reason> for Reason {
             Self::RequestErrors { affected, edges, rate } => {
                 Kind::RequestErrors(w::RequestErrors { affected: *affected, edges: *edges, rate_bps: rate.to_wire() })
             }
-            Self::Slow { affected, edges, slowness } => {
-                Kind::Slow(w::Slow { affected: *affected, edges: *edges, slowness: Some(slowness.to_wire()) })
-            }
             Self::UserPath { affected, eligible } => {
                 Kind::UserPath(w::UserPathFailure { affected: affected.to_wire(), eligible: eligible.to_wire() })
             }
@@ -120,9 +117,7 @@ impl Wire<w::Reason> for Reason {
             Kind::RequestErrors(w::RequestErrors { affected, edges, rate_bps }) => {
                 Self::RequestErrors { affected, edges, rate: parse("Reason.rate", rate_bps)? }
             }
-            Kind::Slow(w::Slow { affected, edges, slowness }) => {
-                Self::Slow { affected, edges, slowness: required("Reason.slowness", slowness)? }
-            }
+            Kind::Slow(_) => return Err(bad("Reason.kind", "a retired reason")),
             Kind::UserPath(w::UserPathFailure { affected, eligible }) => Self::UserPath {
                 affected: parse("Reason.affected", affected)?,
                 eligible: parse("Reason.eligible", eligible)?,

@@ -53,7 +53,7 @@ impl UndoChecker {
             };
             let returns_errors = |region: RegionIx| {
                 let mut here = found.passive_failures.iter().filter(|f| (f.service, f.region) == (service, region));
-                here.any(|f| f.health != Health::Healthy && f.slowness.is_none())
+                here.any(|f| f.health != Health::Healthy)
             };
             let lowered = self.lowered.entry((new.class, new.group)).or_default();
             lowered.retain(|region, at| *at + window > now && !is_drained(*region));

@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 
 /// Times are in milliseconds.
 const STARTUP: u64 = 9_000;
-/// Servers need this long to learn the usual latencies, without which a stall could not look like slowness.
+/// Probers get this long to learn the usual latencies, without which a stall could not look like slowness.
 const BASELINES_LEARNED: u64 = 36_000;
 const SETTLED_WITHIN: u64 = 30_000;
 /// Longer than any run.

@@ -17,15 +17,11 @@ const PER_TRY_TIMEOUT_MS: u64 = 250;
 /// Consecutive failures before an endpoint is ejected, and for how long. Matches the shipped bootstrap.
 const EJECTED_AFTER: u64 = 3;
 const EJECTED_FOR: Nanos = 5 * SECOND;
-/// Latency of a successful request in milliseconds, before faults multiply it.
-const ANSWER_MS: u64 = 20;
 
 /// Results of one class's requests from one edge to one region in one second.
 struct Served {
     issued: u64,
     errors: u64,
-    /// Total latency of the successful requests.
-    took: Millis,
 }
 
 impl World {
@@ -113,12 +109,11 @@ impl World {
             let siblings = split.weights.iter().map(|w| w.region).filter(|region| *region != weight.region);
             let mut attempts = 0;
             for region in [weight.region].into_iter().chain(siblings).chain(split.spill.iter().flatten().copied()) {
-                let Served { issued, errors, took } = self.served(fleet, plan, split, region, requests, edge);
+                let Served { issued, errors } = self.served(fleet, plan, split, region, requests, edge);
                 if issued > 0 {
                     let load = regions.entry(region).or_default();
                     (load.issued, load.errors) = (load.issued + issued, load.errors + errors);
-                    (load.timed, load.took) = (load.issued - load.errors, Millis(load.took.0 + took.0));
-                    load.successful = Some(load.timed);
+                    load.successful = Some(load.issued - load.errors);
                 }
                 (requests, attempts) = (requests + errors - issued, attempts + usize::from(errors > 0));
                 if !self.edges.retries || requests == 0 || attempts == ATTEMPTS {
@@ -159,10 +154,10 @@ impl World {
         edge.ejected.retain(|_, until| *until > now);
         let service = fleet.classes[split.class.at()].service.at();
         let endpoints = self.edges.by_region.get(&(service, region)).map_or(&[][..], Vec::as_slice);
-        let mut rotation: Vec<(EndpointIx, u32, u64, u64)> = endpoints
+        let mut rotation: Vec<(EndpointIx, u32, u64)> = endpoints
             .iter()
             .filter(|e| !plan.excluded_endpoints.contains(e) && !edge.ejected.contains_key(e))
-            .map(|e| (*e, self.fails(fleet, *e, split), 0, self.latency_ms(fleet, *e)))
+            .map(|e| (*e, self.fails(fleet, *e, split), 0))
             .collect();
         let mut rows: BTreeMap<EndpointIx, EndpointLoad> = BTreeMap::new();
         let mut next = 0;
@@ -171,16 +166,15 @@ impl World {
                 break;
             }
             next = (next + 1) % rotation.len();
-            let (endpoint, error_ppm, in_a_row, latency_ms) = &mut rotation[next];
-            let (endpoint, took) = (*endpoint, Millis(0));
-            let row = rows.entry(endpoint).or_insert(EndpointLoad { endpoint, issued: 0, errors: 0, timed: 0, took });
+            let (endpoint, error_ppm, in_a_row) = &mut rotation[next];
+            let endpoint = *endpoint;
+            let row = rows.entry(endpoint).or_insert(EndpointLoad { endpoint, issued: 0, errors: 0 });
             row.issued += 1;
             // One request was in flight while the edge itself was stalled.
             let frozen_ms = if request == 0 { edge.missed * 1_000 } else { 0 };
             let stalled_ms = frozen_ms + faults::stall_delay(&self.faults, now, &mut self.rng) / MILLI;
             if self.rng.random_range(0..Share::ALL) >= *error_ppm && stalled_ms < PER_TRY_TIMEOUT_MS {
                 *in_a_row = 0;
-                (row.timed, row.took) = (row.timed + 1, Millis(row.took.0 + *latency_ms + stalled_ms));
                 continue;
             }
             row.errors += 1;
@@ -191,14 +185,9 @@ impl World {
             }
         }
         let sum = |field: fn(&EndpointLoad) -> u64| rows.values().map(field).sum();
-        let served = Served { issued: sum(|r| r.issued), errors: sum(|r| r.errors), took: Millis(sum(|r| r.took.0)) };
+        let served = Served { issued: sum(|r| r.issued), errors: sum(|r| r.errors) };
         edge.rows.extend(rows.into_values());
         served
-    }
-
-    /// The latency of a successful request, in milliseconds.
-    fn latency_ms(&self, fleet: &Fleet, endpoint: EndpointIx) -> u64 {
-        ANSWER_MS * u64::from(faults::slowdown(&self.faults, fleet, endpoint))
     }
 
     /// The share of the split's requests that fail at an endpoint, in millionths.

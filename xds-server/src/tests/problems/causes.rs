@@ -168,7 +168,6 @@ async fn region_whose_backends_send_errors_keeps_the_origin() -> Result<()> {
         affected: 1,
         edges: 1,
         rate: Bps::FULL,
-        slowness: None,
     }];
     for (by_backends, origin) in [(0, None), (100, Some(Origin::Application))] {
         scene.failing[0].figures.failed_by_backends = by_backends;

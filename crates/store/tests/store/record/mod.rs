@@ -31,7 +31,7 @@ macro_rules! round_trips {
                 let at = cut.index(damaged.len());
                 damaged[at] ^= flip;
                 if let Ok(other) = $decode(&damaged) {
-                    prop_assert_eq!($encode(&other), damaged);
+                    prop_assert_eq!($encode(&other), without_retired_fields(&damaged));
                 }
                 if let Ok(other) = $decode(&encoded[..at]) {
                     prop_assert_eq!($encode(&other), &encoded[..at]);
@@ -161,7 +161,11 @@ fn golden_bytes() {
         ("blob", chunk(b"blob").unwrap().blobs.remove(0).1),
     ]);
     let lines: String = found.iter().map(|(name, bytes)| format!("{name} {}\n", hex::encode(bytes))).collect();
-    let golden = include_str!("golden.txt");
+    let current = |line: &str| {
+        let (name, digits) = line.split_once(' ').unwrap();
+        format!("{name} {}\n", hex::encode(without_retired_fields(&hex::decode(digits).unwrap())))
+    };
+    let golden: String = include_str!("golden.txt").lines().map(current).collect();
     assert!(lines == golden, "found:\n{lines}");
 }
 
@@ -178,6 +182,15 @@ fn golden_database_and_cost_state_open_whole() {
     assert_eq!(encode_cost_state(&decode_cost_state(&books).unwrap()), books);
 }
 
+#[test]
+fn input_with_retired_latencies_still_decodes() {
+    let seed: Vec<u8> = (0..600).map(|i: u32| (i * 37 % 251) as u8).collect();
+    let digits = include_str!("golden.txt").lines().find_map(|line| line.strip_prefix("parts "));
+    let stored = hex::decode(digits.unwrap()).unwrap();
+    assert_ne!(without_retired_fields(&stored), stored);
+    assert_eq!(decode_input_parts(&stored), Ok(draw(&seed).input_parts()));
+}
+
 /// A journal entry for a rolled-back canary.
 fn rolled_back() -> Entry {
     let (to, edge, message) = (Revision([7; 32]), "edge-1".to_owned(), "it refused it".to_owned());
@@ -186,7 +199,7 @@ fn rolled_back() -> Entry {
     Entry::following(&ChainLink::default(), Wall(5), EntryBody::Event(event))
 }
 
-/// Records written before newer fields existed still decode, and re-encode to the same bytes.
+/// Records written before newer fields existed still decode, and re-encode to the same bytes but for retired fields.
 #[test]
 fn older_golden_bytes_round_trip() {
     let bytes = |line: &str| hex::decode(line).unwrap();
@@ -208,7 +221,7 @@ fn older_golden_bytes_round_trip() {
             "database" => encode_database(&decode_database(&old).unwrap()),
             other => panic!("{other} is not read here"),
         };
-        assert_eq!(again, old, "{name}");
+        assert_eq!(again, without_retired_fields(&old), "{name}");
     }
 }
 

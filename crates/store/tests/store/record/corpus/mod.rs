@@ -40,12 +40,12 @@ fn backup(data: &[u8]) -> Result<Vec<u8>, BackupError> {
 }
 
 /// Decodes the record after the first byte, which selects the decoder. An accepted record must re-encode to the same
-/// bytes. Returns whether it was accepted.
+/// bytes, apart from retired fields. Returns whether it was accepted.
 pub(crate) fn check(bytes: &[u8]) -> bool {
     let Some((which, data)) = bytes.split_first() else { return false };
     let again = DECODERS[usize::from(*which) % DECODERS.len()](data);
     if let Ok(again) = &again {
-        assert_eq!(again, data, "a record has one form");
+        assert_eq!(*again, without_retired_fields(data), "a record has one form");
     }
     again.is_ok()
 }

@@ -1,4 +1,6 @@
 //! Arbitrary values of every record, drawn from a string of bytes: proptest shrinks the bytes.
+//!
+//! Retired fields are still drawn, so that the values after them stay those of the golden files.
 
 mod cost;
 mod database;
@@ -444,7 +446,7 @@ impl Draw {
         }
     }
     fn traffic(&mut self) -> TrafficStats {
-        TrafficStats {
+        let traffic = TrafficStats {
             service: ServiceIx(self.u32()),
             region: self.region(),
             group: self.group(),
@@ -454,14 +456,12 @@ impl Draw {
             succeeding: self.u32(),
             issued: self.u64(),
             errors: self.u64(),
-            slow: self.u32(),
-            slow_requests: self.u64(),
-            slow_duration: self.millis(),
-            slow_baseline: self.millis(),
-        }
+        };
+        let _retired = (self.u32(), self.u64(), self.millis(), self.millis());
+        traffic
     }
     fn passive_failure(&mut self) -> PassiveFailure {
-        PassiveFailure {
+        let failure = PassiveFailure {
             service: ServiceIx(self.u32()),
             region: self.region(),
             health: self.health(),
@@ -471,8 +471,9 @@ impl Draw {
             affected: self.u32(),
             edges: self.u32(),
             rate: self.bps(),
-            slowness: self.some(Draw::slowness),
-        }
+        };
+        let _retired = self.some(|d| (d.millis(), d.millis()));
+        failure
     }
     fn diversion(&mut self) -> Diversion {
         Diversion {
@@ -485,7 +486,7 @@ impl Draw {
         }
     }
     fn followed(&mut self) -> FollowedFailure {
-        FollowedFailure {
+        let followed = FollowedFailure {
             service: ServiceIx(self.u32()),
             from: self.region(),
             to: self.region(),
@@ -493,11 +494,9 @@ impl Draw {
             until: self.mono(),
             origin_rate: self.bps(),
             rate: self.bps(),
-            slow: self.bit(),
-        }
-    }
-    fn slowness(&mut self) -> Slowness {
-        Slowness { mean: self.millis(), baseline: self.millis() }
+        };
+        let _retired = self.bit();
+        followed
     }
     fn displaced(&mut self) -> DisplacedShare {
         DisplacedShare { class: self.class(), group: self.group(), region: self.region(), share: self.bps() }
@@ -558,7 +557,6 @@ impl Draw {
                 elsewhere: self.u16(),
             },
             23 => Reason::ApiImpaired { provider: ProviderIx(self.u16()) },
-            24 => Reason::Slow { affected: self.u32(), edges: self.u32(), slowness: self.slowness() },
             _ => Reason::Assertion { rule: self.text() },
         }
     }
