@@ -97,6 +97,9 @@ impl Controller {
                 }
             }
             Input::DatabaseWriters(writers) => Arc::make_mut(&mut self.observed.economy).writers = writers,
+            Input::PrimaryMoved { class } => {
+                self.observed.moved_primaries.insert(class, now.mono);
+            }
             Input::CostState(saved) => {
                 if let Some(fleet) = self.current.fleet() {
                     self.observed.restore_cost_state(fleet, &saved);

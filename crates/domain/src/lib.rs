@@ -96,8 +96,8 @@ pub use listener::{KeyPairFiles, Listener, ListenerSettings, ListenerTls, Truste
 pub use market::{AcceptedValue, AvailableReading, FeedFact, FeedReading, FeedValue, Quote, ReadingRejection};
 pub use mask::{MoveKind, PolicyAnswer, PolicyMask};
 pub use observation::{
-    EndpointTraffic, EntryVerdict, EntryView, LostMember, Observations, ProbeFailure, RttClass, SiteSignal,
-    TargetState, TrafficStats, UnreachedEdge, VantageHealth, VantageReport,
+    EndpointTraffic, EntryVerdict, EntryView, LostMember, MovedPrimary, Observations, ProbeFailure, RttClass,
+    SiteSignal, TargetState, TrafficStats, UnreachedEdge, VantageHealth, VantageReport,
 };
 pub use plan::{ClassSplit, Plan, Serving, Weight};
 pub use pods::{
@@ -116,7 +116,7 @@ pub use route::{
 };
 pub use sidecar::{EnvoyFilter, Sidecar, SidecarInbound, SidecarOutbound};
 pub use state::{
-    CycleInput, CycleOutput, DisplacedShare, EdgeState, LoweredWeight, NameStep, PidState, PlannerState, Ramp,
+    CycleInput, CycleOutput, Detour, DisplacedShare, EdgeState, LoweredWeight, NameStep, PidState, PlannerState, Ramp,
     RampPhase, Reversal, SharedSlowdown, WeightSnapshot,
 };
 pub use time::{Millis, Mono, UpperBound, Wall};
@@ -125,7 +125,7 @@ pub use units::{Bps, BpsError, MilliRps, PicoDollars, apportion};
 pub use upstream::{Affinity, UpstreamProtocol, UpstreamSettings, UpstreamTls, VerifiedTls};
 pub use verdict::{
     ApiCause, ApiImpairment, CutOffCause, CutOffProber, Diversion, EdgeVerdict, EndpointHealth, Finding,
-    FollowedFailure, Health, LowVisibility, Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Subject,
-    SuspectedPath, Verdict, Vote, VoteKind, user_path_message,
+    FollowedFailure, Health, LowVisibility, Outlier, Partition, PassiveFailure, PathFailure, PathFrom, ShortFault,
+    Subject, SuspectedPath, Verdict, Vote, VoteKind, user_path_message,
 };
 pub use volumes::{BackupLocation, ClusterStorage, Fencing, ObjectStore, VolumeSettings, VolumeSite};

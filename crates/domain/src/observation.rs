@@ -192,6 +192,12 @@ impl TrafficStats {
     /// Error rate at which a location counts as failing.
     pub const FAILING_RATE: Bps = Bps::clamped(5_000);
 
+    /// Whether some edge sees an error rate of at least [`Self::DEGRADED_RATE`].
+    #[must_use]
+    pub fn has_errors(&self) -> bool {
+        self.degraded > 0 || self.failing > 0
+    }
+
     /// Whether an endpoint has significantly more errors than its siblings' error rate predicts: five standard
     /// deviations above the expected count. If the siblings have no errors, this requires at least five. Each
     /// argument counts the requests issued and the errors among them.
@@ -254,6 +260,16 @@ pub struct SiteSignal {
     pub failing: bool,
     /// Most requests succeed, but a clear share has just failed, as when only writes do. False if `failing`.
     pub partly_failing: bool,
+    /// A clear share of some edge's requests has just ended in an error. Requests that only hang do not count.
+    pub has_errors: bool,
+}
+
+/// The last time that a database of the service began to change its primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MovedPrimary {
+    pub service: ServiceIx,
+    /// By the server's monotonic clock.
+    pub at: Mono,
 }
 
 /// A vantage that dropped out of this server's gossip membership.
@@ -284,6 +300,8 @@ pub struct Observations {
     pub signals: Vec<SiteSignal>,
     /// Vantages that dropped out of this server's gossip membership, sorted by index.
     pub lost_members: Vec<LostMember>,
+    /// Only the changes since this server started.
+    pub moved_primaries: Vec<MovedPrimary>,
     /// Regions that an operator or the data plane has marked as unfit for more load.
     pub held_receivers: Vec<RegionIx>,
     pub entries: EntryView,

@@ -33,6 +33,10 @@ pub enum Reason {
     UserPath { affected: u16, eligible: u16 },
     /// The region has recovered, but must stay healthy for the time `left`.
     Recovering { left: Millis },
+    /// After a short fault, the share of `region` returns in one step, once the time `left` has passed.
+    Detour { region: RegionIx, left: Millis },
+    /// The fault in `region` was short, so its share has returned in one step.
+    DetourEnded { region: RegionIx },
     /// Drained by an operator.
     Drained { id: u64 },
     /// The service has no endpoint there, or only those of a workload whose volumes are elsewhere.

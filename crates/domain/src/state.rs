@@ -4,14 +4,14 @@ use crate::fleet::Fleet;
 use crate::ids::{ClassIx, DnsNameIx, EndpointIx, GroupIx, RegionIx, ServiceIx};
 use crate::mask::{MoveKind, PolicyMask};
 use crate::observation::Observations;
-use crate::plan::Plan;
+use crate::plan::{Plan, Weight};
 use crate::pods::PoolState;
 use crate::report::CycleReport;
 use crate::time::{Millis, Mono};
 use crate::units::Bps;
 use crate::verdict::{
     ApiImpairment, CutOffProber, Diversion, EdgeVerdict, EndpointHealth, FollowedFailure, Health, LowVisibility,
-    Outlier, Partition, PassiveFailure, PathFailure, SuspectedPath, Verdict,
+    Outlier, Partition, PassiveFailure, PathFailure, ShortFault, SuspectedPath, Verdict,
 };
 use std::sync::Arc;
 
@@ -56,6 +56,25 @@ pub struct DisplacedShare {
     pub region: RegionIx,
     /// The lost share of the split's demand.
     pub share: Bps,
+}
+
+/// A region that a split has left for a [`ShortFault`]. Its share returns in one step when that fault ends.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Detour {
+    pub class: ClassIx,
+    pub group: GroupIx,
+    pub region: RegionIx,
+    /// When the fault began, which tells it from later ones.
+    pub fault_since: Mono,
+    /// The shares of the split's demand before the first of its current detours, sorted by region.
+    pub home: Vec<Weight>,
+}
+impl Detour {
+    /// The share that `region` had, or zero.
+    #[must_use]
+    pub fn home_share(&self, region: RegionIx) -> Bps {
+        self.home.iter().find(|weight| weight.region == region).map_or(Bps::ZERO, |weight| weight.share)
+    }
 }
 
 /// The last time that a split lowered its weight in a region.
@@ -150,6 +169,9 @@ pub struct PlannerState {
     /// Shares that safety moves and drains took from splits that have not reached their goal since. Sorted, one per
     /// split and region.
     pub displaced: Vec<DisplacedShare>,
+    /// Sorted, one per split and region. They are not committed, so after a change of leader the shares return by an
+    /// ordinary failback.
+    pub detours: Vec<Detour>,
     /// Weights that each split lowered recently, since its last reversal. Sorted.
     pub lowered: Vec<LoweredWeight>,
     /// Recent reversals, whose number is limited (I19). Sorted.
@@ -175,6 +197,8 @@ pub struct PlannerState {
     pub followed_failures: Vec<FollowedFailure>,
     /// Sorted by service.
     pub slowdowns: Vec<SharedSlowdown>,
+    /// Sorted by service and region.
+    pub short_faults: Vec<ShortFault>,
     /// In a large fleet: providers for which too few outside vantages are, or recently were, reporting. Sorted.
     pub low_visibility: Vec<LowVisibility>,
     /// Indexed by pool.

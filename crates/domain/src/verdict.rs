@@ -275,6 +275,38 @@ pub struct FollowedFailure {
     pub rate: Bps,
 }
 
+/// A fault of one service in one region that this server saw begin, and that has lasted less than a minute.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ShortFault {
+    pub service: ServiceIx,
+    pub region: RegionIx,
+    /// Start time, by the server's monotonic clock.
+    pub since: Mono,
+    /// When all that failed began to pass its checks again without interruption.
+    pub passing_since: Option<Mono>,
+    /// Proxies report their load, and have reported no errors there. Such a fault does not count as a flap.
+    pub is_harmless: bool,
+}
+
+impl ShortFault {
+    /// A fault that lasts this long is an outage.
+    pub const LENGTH_MAX: Millis = Millis(60_000);
+
+    /// When the checks will have passed for `up_after`, and for half of the fault's length. `None` while they fail.
+    #[must_use]
+    pub fn ends(&self, up_after: Millis) -> Option<Mono> {
+        let passing_since = self.passing_since?;
+        let half = Millis(passing_since.since(self.since).0 / 2);
+        Some(passing_since + up_after.max(half))
+    }
+
+    /// The entry of the sorted `faults` for this service and region.
+    #[must_use]
+    pub fn find(faults: &[Self], service: ServiceIx, region: RegionIx) -> Option<&Self> {
+        faults.binary_search_by_key(&(service, region), |f| (f.service, f.region)).ok().map(|at| &faults[at])
+    }
+}
+
 /// The evidence that a provider's API is impaired.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ApiCause {
@@ -423,7 +455,8 @@ pub struct EndpointHealth {
     pub since: Mono,
     /// While not yet Healthy: when a quorum began to see it healthy without interruption.
     pub healthy_since: Option<Mono>,
-    /// How often it recently recovered from failing its health checks, at most [`Self::RECOVERIES_MAX`].
+    /// How often it recently recovered from failing its health checks, at most [`Self::RECOVERIES_MAX`]. A
+    /// [harmless](ShortFault::is_harmless) fault does not count.
     pub recoveries: u8,
 }
 impl EndpointHealth {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use tidegate_domain::{
     ApiImpairment, ClassIx, CutOffProber, EdgeVerdict, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health,
     LowVisibility, Mono, Outlier, Partition, PassiveFailure, PathFailure, PlannerState, ServiceIx, SharedSlowdown,
-    Subject, SuspectedPath, Verdict,
+    ShortFault, Subject, SuspectedPath, Verdict,
 };
 
 /// The result of a health evaluation, including the state for the next one.
@@ -48,6 +48,8 @@ pub struct HealthAssessment {
     pub followed_failures: Vec<FollowedFailure>,
     /// Services that are slow wherever they run, sorted.
     pub slowdowns: Vec<SharedSlowdown>,
+    /// Sorted by service and region.
+    pub short_faults: Vec<ShortFault>,
     /// Providers, regions and endpoints, each in index order. Locations without endpoints have no verdict. Votes are
     /// filled in for providers, regions and endpoints that are not Healthy.
     pub verdicts: Vec<Verdict>,
@@ -93,6 +95,7 @@ impl HealthAssessment {
             low_visibility: state.low_visibility.clone(),
             followed_failures: state.followed_failures.clone(),
             slowdowns: state.slowdowns.clone(),
+            short_faults: state.short_faults.clone(),
             idle: state.pools.iter().map(|p| p.idle).collect(),
             edge_targets: state.edges.targets.clone(),
             ..Self::default()

@@ -1,6 +1,6 @@
 //! Detection: turns probers' reports and proxies' statistics into verdicts and findings. It sets no weights.
 //!
-//! [`evaluate`] is a pure function that runs five stages, once each. A stage reads the inputs and earlier stages only.
+//! [`evaluate`] is a pure function that runs six stages, once each. A stage reads the inputs and earlier stages only.
 //!
 //! | Stage | Question |
 //! |---|---|
@@ -9,6 +9,7 @@
 //! | `requests` | What do real requests say, and is a slowdown shared by all regions? |
 //! | `verdicts` | Which endpoints, regions and providers are down, and is that too many to accept? |
 //! | `findings` | What else is wrong: paths, provider APIs, gossip or edges? |
+//! | `short_faults` | How long has each service been failing in each region, and did requests fail? |
 //!
 //! [`actions`] has the table of what each result permits. `evidence` records the votes for `explain`.
 
@@ -26,6 +27,7 @@ mod failing;
 mod findings;
 mod inputs;
 mod requests;
+mod short_faults;
 #[cfg(test)]
 mod tests;
 mod transition;
@@ -85,6 +87,7 @@ pub fn evaluate_with_rule(
     let verdicts = verdicts::decide(inputs, &votes, &requests.signals);
     let views = RegionViews::of(inputs, &votes.panels, &votes.endpoints);
     let findings = findings::find(inputs, &voters, &votes, &views, &verdicts);
+    let short_faults = short_faults::evaluate(inputs, &verdicts.endpoints, &findings.paths);
 
     HealthAssessment {
         verdicts: evidence::verdicts(inputs, &votes, &views, &verdicts),
@@ -103,6 +106,7 @@ pub fn evaluate_with_rule(
         low_visibility: votes.visibility.low_visibility,
         followed_failures: requests.followed_failures,
         slowdowns: requests.slowdowns,
+        short_faults,
         held_services: verdicts.hold.held_services,
         undone_services: verdicts.hold.undone_services,
         all_down: findings.unservable.all_down,

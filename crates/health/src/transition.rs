@@ -107,7 +107,8 @@ fn held_down(was: &EndpointHealth, outcome: VoteOutcome, now: Mono, up_after: Mi
 }
 
 /// The verdict to store after `step`. A recovery that `is_excused` does not count as a flap. Passive failures have their
-/// own exponential hold time, and a swept endpoint that returns with its region has proved nothing.
+/// own exponential hold time, a swept endpoint that returns with its region has proved nothing, and a short fault in
+/// which no request failed has harmed nobody.
 #[inline]
 pub(crate) fn apply(
     was: &EndpointHealth,

@@ -11,7 +11,7 @@ use crate::edges::{self, Traffic};
 use crate::explain;
 use crate::health::{self, hold_down};
 use crate::measured;
-use crate::pace::{self, failback, follow, reversals};
+use crate::pace::{self, detour, failback, follow, reversals};
 use crate::safety;
 use tidegate_domain::{
     Alarm, CycleInput, CycleOutput, EdgeState, EndpointIx, Mono, Move, MoveKind, PlannerState, Subject, WeightSnapshot,
@@ -116,6 +116,7 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
         forced,
         returning,
         displaced,
+        detours: detour::record(&context, &draft),
         lowered,
         reversals,
         cut_off: q.health.cut_off.clone(),
@@ -130,6 +131,7 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
         diversions: follow::diversions(&context, &draft),
         followed_failures: q.health.followed_failures.clone(),
         slowdowns: q.health.slowdowns.clone(),
+        short_faults: q.health.short_faults.clone(),
         pools: q.state.pools.clone(),
         edges: EdgeState { targets: q.health.edge_targets.clone(), steps: Vec::new() },
     };

@@ -365,9 +365,11 @@ fn moved(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) 
         let has = new[f.from.at()];
         kind == MoveKind::Voluntary && f.service == service && has > had && is_displaced(cx, split, f.from)
     });
-    let cause = match followed.next() {
-        Some(f) => Reason::FailureFollowed { from: f.from, to: f.to },
-        None => move_cause(cx, split, loser, kind, lost, recovered),
+    let returned_to = if draft.returned[split] { winner.map(RegionIx::from) } else { None };
+    let cause = match (returned_to, followed.next()) {
+        (Some(region), _) => Reason::DetourEnded { region },
+        (None, Some(f)) => Reason::FailureFollowed { from: f.from, to: f.to },
+        (None, None) => move_cause(cx, split, loser, kind, lost, recovered),
     };
     Some(Move { class: after.class, group: after.group, kind, share: Bps::clamped(u64::from(share)), cause })
 }

@@ -30,6 +30,7 @@ pub fn start_from_pods(input: &mut CycleInput, is_chosen: impl Fn(ClassIx) -> bo
         plan.splits.into_iter().map(|split| ((split.class, split.group), split)).collect();
     input.state.before_downs.clear();
     input.state.ramps.retain(|ramp| !is_chosen(ramp.class));
+    input.state.detours.retain(|detour| !is_chosen(detour.class));
     input.state.displaced.retain(|share| !is_chosen(share.class));
     for (index, placement) in fleet.kubernetes.placements.iter().enumerate() {
         if placement.per_pod().is_none() {

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    ApiImpairment, Bps, ClassIx, ClassSplit, CostAccount, CostState, CutOffProber, Departure, DisplacedShare,
+    ApiImpairment, Bps, ClassIx, ClassSplit, CostAccount, CostState, CutOffProber, Departure, Detour, DisplacedShare,
     Diversion, DnsNameIx, DnsPlan, EdgeIx, EdgeShare, EdgeState, EdgeStatus, EndpointIx, Fleet, FollowedFailure,
     GroupIx, HomeRegion, Layout, LowVisibility, LoweredWeight, Mono, MoveHistory, NamePlan, NameStep, Outlier,
     Partition, PassiveFailure, PathFailure, PathFrom, Plan, PlannedDemand, PlannerState, PoolIx, ProviderIx, Ramp,
-    RegionIx, Replicas, Reversal, Savings, ServiceIx, Serving, SharedSlowdown, SuspectedPath, VantageIx, Weight,
-    WeightSnapshot, apportion,
+    RegionIx, Replicas, Reversal, Savings, ServiceIx, Serving, SharedSlowdown, ShortFault, SuspectedPath, VantageIx,
+    Weight, WeightSnapshot, apportion,
 };
 
 /// By old index: the new index of the same object, or `None` if it was removed.
@@ -105,6 +105,15 @@ impl IndexMap {
         };
         Some(PathFailure { from: self.side(old.from)?, to: self.region(old.to)?, service, ..*old })
     }
+    fn detour(&self, old: &Detour) -> Option<Detour> {
+        Some(Detour {
+            class: self.class(old.class)?,
+            group: self.group(old.group)?,
+            region: self.region(old.region)?,
+            fault_since: old.fault_since,
+            home: sorted(&old.home, |weight| Some(Weight { region: self.region(weight.region)?, ..*weight })),
+        })
+    }
     fn failure(&self, old: &PassiveFailure) -> Option<PassiveFailure> {
         Some(PassiveFailure { service: self.service(old.service)?, region: self.region(old.region)?, ..*old })
     }
@@ -142,6 +151,7 @@ pub fn remap_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerSta
         ramps: Vec::new(),
         returning: Vec::new(),
         displaced: Vec::new(),
+        detours: Vec::new(),
         lowered: Vec::new(),
         reversals: Vec::new(),
         diversions: Vec::new(),
@@ -185,6 +195,7 @@ fn reindex_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerState
                 ..*d
             })
         }),
+        detours: sorted(&state.detours, |detour| indexes.detour(detour)),
         lowered: sorted(&state.lowered, |l| {
             Some(LoweredWeight {
                 class: indexes.class(l.class)?,
@@ -229,6 +240,9 @@ fn reindex_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerState
             })
         }),
         slowdowns: sorted(&state.slowdowns, |s| Some(SharedSlowdown { service: indexes.service(s.service)?, ..*s })),
+        short_faults: sorted(&state.short_faults, |f| {
+            Some(ShortFault { service: indexes.service(f.service)?, region: indexes.region(f.region)?, ..*f })
+        }),
         pools: reindex(|i| Some(lookup(&indexes.pools, i)?.at()), &state.pools, new.kubernetes.pools.len()),
         edges: edge_state(&indexes, new, &state.edges),
     }

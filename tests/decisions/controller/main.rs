@@ -5,6 +5,7 @@ mod control_loop;
 mod deltas;
 mod demand;
 mod detection;
+mod detours;
 mod drains;
 mod drills;
 mod economy;

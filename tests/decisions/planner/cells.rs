@@ -270,6 +270,7 @@ fn own_probers_need_two_sound_reports_another_healthy_site_and_no_successful_req
         group: Some(GroupIx(0)),
         failing: false,
         partly_failing: false,
+        has_errors: false,
     };
     assert_eq!(findings(&|view| view.signals = vec![succeeds]), 1);
 }

@@ -4,6 +4,7 @@ mod api;
 mod carbon;
 mod cells;
 mod cut_off;
+mod detours;
 mod drains;
 mod edges;
 mod failback;

@@ -42,6 +42,7 @@ impl Run {
         self.state.providers.clone_from(&result.providers);
         self.state.recent_downs.clone_from(&result.recent_downs);
         self.state.slowdowns.clone_from(&result.slowdowns);
+        self.state.short_faults.clone_from(&result.short_faults);
         result
     }
     /// Evaluates fresh reports every probe period from `from` to `to`, and returns the last result.

@@ -32,6 +32,7 @@ fn fleet(regions: &[&str], probers_each: usize, references: bool) -> Fleet {
 fn signal(fleet: &Fleet, location: &str, from_edges: bool, failing: bool) -> SiteSignal {
     SiteSignal {
         partly_failing: false,
+        has_errors: from_edges && failing,
         region: region(fleet, location),
         service: ServiceIx(0),
         group: from_edges.then_some(GroupIx(0)),

@@ -261,7 +261,7 @@ pub fn all(cannot_drop_packets: bool) -> Vec<DemoScenario> {
         scenario.short = scenario.name == silent;
     }
     let steps = vec![Step::Before, Step::Act("AWS is back"), Step::Repair, Step::SharesBack(RAMP_TIMEOUT), Step::After];
-    let recovery = DemoScenario::new("recovery", "AWS recovers, and traffic ramps back slowly", steps);
+    let recovery = DemoScenario::new("recovery", "AWS recovers, and its traffic returns", steps);
     out.insert(3, DemoScenario { short: true, ..recovery });
     let gray = "A region fails 12 % of its requests and is slow, while its health checks return 200";
     let shallow = "A region returns 503 for all data requests, while its health checks return 200";

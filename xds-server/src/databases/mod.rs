@@ -9,6 +9,7 @@
 
 mod commands;
 mod conditions;
+mod epochs;
 mod external;
 mod follow;
 mod group;
@@ -34,6 +35,7 @@ use crate::runtime::clock::boot_time;
 use crate::runtime::own_secrets::OwnSecrets;
 use crate::runtime::{InputSender, ModelWatch, lock, require_leader};
 use anyhow::{Result, ensure};
+use epochs::Epochs;
 use external::naming::WriterNaming;
 use external::status::ExternalStatus;
 use futures::FutureExt;
@@ -46,7 +48,7 @@ use std::time::Duration;
 use tidegate_api::{self as api, ApiError, Code};
 use tidegate_config::{Database, DatabaseEngine, load_databases};
 use tidegate_controller::{Input, Model};
-use tidegate_domain::{DatabaseRecord, DatabaseWriter, FailoverPhase, Fleet, Health, Mono, RegionIx};
+use tidegate_domain::{DatabaseRecord, DatabaseWriter, EpochStamp, FailoverPhase, Fleet, Health, Mono, RegionIx};
 use tidegate_failover::core::coordinator::{Coordinator, CoordinatorInput};
 use tidegate_failover::core::{FailoverLimits, LeaseTimes};
 use tidegate_failover::{
@@ -268,6 +270,18 @@ impl Databases {
         all.iter().map(|handle| (Arc::clone(&handle.database), handle.snapshot.borrow().clone())).collect()
     }
 
+    /// The epoch of each database whose routes this server serves, or that it coordinates.
+    fn epochs(&self) -> Vec<(Arc<Database>, EpochStamp)> {
+        let mut all = self.routes.epochs();
+        for (database, snapshot) in self.snapshots() {
+            let is_routed = all.iter().any(|(routed, _)| routed.name == database.name);
+            if !is_routed && let Some(record) = snapshot.record {
+                all.push((database, record.stamp));
+            }
+        }
+        all
+    }
+
     fn external(&self) -> Vec<ExternalStatus> {
         lock(&self.external).clone()
     }
@@ -429,8 +443,18 @@ pub(crate) fn run_coordinators(
         tasks.spawn(reload::watch(dir.to_owned(), Arc::clone(&deps.global), loaded, changes));
     }
     let priced_writers = Vec::new();
-    let supervisor =
-        Supervisor { _tasks: tasks, all, lock_statuses, guard_changed, changed_files, priced_writers, databases, deps };
+    let epochs = Epochs::default();
+    let supervisor = Supervisor {
+        _tasks: tasks,
+        all,
+        lock_statuses,
+        guard_changed,
+        changed_files,
+        priced_writers,
+        epochs,
+        databases,
+        deps,
+    };
     Ok(supervisor.run())
 }
 
@@ -447,6 +471,7 @@ struct Supervisor {
     changed_files: mpsc::Receiver<reload::Files>,
     /// As last sent to the controller.
     priced_writers: Vec<DatabaseWriter>,
+    epochs: Epochs,
     databases: Arc<Databases>,
     deps: DatabaseDependencies,
 }
@@ -469,6 +494,7 @@ impl Supervisor {
                 _ => self.stop_all(),
             }
             self.report_external();
+            self.epochs.report(self.databases.epochs(), &self.deps.inputs);
         }
     }
 

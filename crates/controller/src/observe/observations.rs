@@ -17,10 +17,11 @@ use crate::observe::suspects::{self, Suspects};
 use crate::observe::window::TrafficWindow;
 use crate::policy::Bundle;
 use crate::protocol::input::{ClassLoad, IncomingSweep, Now};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
-    AvailableReading, Bps, EdgeIx, Fleet, Health, Intents, Millis, Mono, Observations, Plan, PlannerState, PodView,
+    AvailableReading, Bps, EdgeIx, Fleet, Health, Intents, Millis, Mono, MovedPrimary, Observations, Plan,
+    PlannerState, PodView,
 };
 use tidegate_store::record::SavedCostState;
 
@@ -49,6 +50,8 @@ pub(crate) struct Observers {
     pub(crate) members: Members,
     pub(crate) cells: CellObservations,
     pub(crate) resolver_caches: ResolverCaches,
+    /// By the name of a database's class: when it last began to change its primary.
+    pub(crate) moved_primaries: BTreeMap<String, Mono>,
     drains_checked_at: Mono,
 }
 
@@ -255,6 +258,8 @@ impl Observers {
         let loads = fleet.map_or_else(Vec::new, |fleet| self.demand.loads(fleet, now.mono));
         let signals = fleet.map_or_else(Vec::new, |fleet| self.signals.view(fleet, &self.reports, now.mono));
         let needed_outliers = fleet.map_or_else(Vec::new, |fleet| self.signals.needed_outliers(fleet, now.mono));
+        let moved_primary =
+            |(class, at): (&String, &Mono)| Some(MovedPrimary { service: self.names.service_of(class)?, at: *at });
         Observations {
             reports: self.reports.newest.clone(),
             measured_demand: self.economy.with_demand(self.demand.measured(), now.wall),
@@ -265,6 +270,7 @@ impl Observers {
             needed_outliers,
             signals,
             lost_members: fleet.map_or_else(Vec::new, |fleet| self.members.confirmed_lost(fleet, now.mono)),
+            moved_primaries: self.moved_primaries.iter().filter_map(moved_primary).collect(),
             held_receivers: Vec::new(),
             pods: fleet.map(|fleet| self.pod_view(fleet, plan_acknowledged, now)).unwrap_or_default(),
             entries: fleet.map(|fleet| self.entries.view(fleet, now.mono)).unwrap_or_default(),

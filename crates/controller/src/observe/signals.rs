@@ -3,7 +3,7 @@
 //! The health query is an operator's PromQL query (`--health-query`) whose result names failing regions and services.
 //!
 //! Unlike the statistics in `window`, these signals need no minimum number of requests and react within one report. They
-//! only confirm or contradict a prober, or bring back an ejected outlier.
+//! only confirm or contradict a prober, show whether its fault made requests fail, or bring back an ejected outlier.
 
 use crate::observe::names::NameIndex;
 use crate::observe::reports::Reports;
@@ -105,6 +105,8 @@ struct EdgeTally {
     succeeding: u32,
     /// The succeeding ones that also have a clear share of errors.
     with_errors: u32,
+    /// Some edge, failing or succeeding, has a clear share of errors.
+    has_errors: bool,
 }
 
 impl EdgeTally {
@@ -112,7 +114,7 @@ impl EdgeTally {
         let (region, service) = site;
         let failing = self.failing > self.succeeding;
         let partly_failing = !failing && self.failing + self.with_errors > self.succeeding - self.with_errors;
-        SiteSignal { region, service, group, failing, partly_failing }
+        SiteSignal { region, service, group, failing, partly_failing, has_errors: self.has_errors }
     }
 }
 
@@ -214,11 +216,14 @@ impl Signals {
             for (site, outcome) in edge.sites.iter().filter(|(site, _)| suspects.contains(site)) {
                 let key = (*site, Some(edge.group));
                 if outcome.is_failing() {
-                    tallies.entry(key).or_default().failing += 1;
+                    let tally = tallies.entry(key).or_default();
+                    tally.failing += 1;
+                    tally.has_errors |= outcome.errors_at.is_some();
                 } else if outcome.succeeding {
                     let tally = tallies.entry(key).or_default();
                     tally.succeeding += 1;
                     tally.with_errors += u32::from(outcome.errors_at.is_some());
+                    tally.has_errors |= outcome.errors_at.is_some();
                 }
             }
         }

@@ -518,6 +518,11 @@ pub enum Input {
     Readings(Vec<AvailableReading>),
     /// The writers of the external databases whose traffic is priced. It replaces the last list.
     DatabaseWriters(Vec<tidegate_domain::DatabaseWriter>),
+    /// A database of this class has begun to change its primary.
+    PrimaryMoved {
+        /// `shop/eu`.
+        class: String,
+    },
     /// Cost state saved before this server restarted. Sent after [`Self::Loaded`].
     CostState(SavedCostState),
     /// A result of the health query. It replaces the last, and expires after five seconds.

@@ -93,6 +93,7 @@ pub(crate) fn with_previous_weights(input: &CycleInput, output: CycleOutput) -> 
         forced: before.forced.clone(),
         returning: before.returning.clone(),
         displaced: before.displaced.clone(),
+        detours: before.detours.clone(),
         lowered: before.lowered.clone(),
         reversals: before.reversals.clone(),
         edges: EdgeState { steps: before.edges.steps.clone(), ..state.edges },

@@ -227,6 +227,7 @@ impl Findings {
             forced: planned.forced,
             returning: planned.returning,
             displaced: planned.displaced,
+            detours: planned.detours,
             diversions: planned.diversions,
             pools: planned.pools,
             lowered: planned.lowered,

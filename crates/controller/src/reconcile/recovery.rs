@@ -146,7 +146,9 @@ fn merge_committed(
     }
     // A DNS name without a recorded step waits in full before its next one.
     let edges = EdgeState { steps: Vec::new(), ..observed.edges };
-    PlannerState { plan, returning, displaced, ramps, moved, forced, edges, ..observed }
+    // Another server may have moved the traffic since this one began a detour.
+    let detours = Vec::new();
+    PlannerState { plan, returning, displaced, detours, ramps, moved, forced, edges, ..observed }
 }
 
 /// Whether a class has the same splits in both plans.

@@ -252,6 +252,7 @@ impl Model {
             needed_outliers: Vec::new(),
             signals: Vec::new(),
             lost_members: self.lost_members.clone(),
+            moved_primaries: Vec::new(),
             held_receivers: Vec::new(),
             entries: self.edge_measurements.entries.clone(),
             pods: self.pods.as_ref().clone(),

@@ -43,7 +43,7 @@ pub(crate) fn find(
     paths.sort_unstable();
     Findings {
         suspected_paths: suspected,
-        ended_paths: paths::ended(inputs.fleet, inputs.before, &paths, inputs.now),
+        ended_paths: paths::ended(inputs, &paths),
         apis: api::evaluate(inputs, &voters.all),
         partition: partition::evaluate(inputs, regions),
         edges: edges::evaluate(inputs, &voters.all, &votes.visibility, regions, &paths),

@@ -10,6 +10,7 @@
 //! reports move that traffic in steps.
 
 use crate::inputs::Inputs;
+use crate::short_faults::is_harmless;
 use crate::transition::STABLE_FACTOR;
 use crate::voters::assignment::{probers_in, probers_near};
 use crate::voters::eligibility::Voter;
@@ -105,15 +106,31 @@ pub(crate) fn unless_recovered(inputs: &Inputs<'_>, path: PathFailure) -> Option
 
 /// The failures that recovered recently and are not among the `current` ones. Each is remembered for one stable period
 /// per recovery.
-pub(crate) fn ended(fleet: &Fleet, before: &PlannerState, current: &[PathFailure], now: Mono) -> Vec<PathFailure> {
+pub(crate) fn ended(inputs: &Inputs<'_>, current: &[PathFailure]) -> Vec<PathFailure> {
+    let Inputs { fleet, before, now, .. } = *inputs;
     let period =
         |p: &PathFailure| Millis(fleet.rules.up_after.0.saturating_mul(STABLE_FACTOR * (u64::from(p.recoveries) + 1)));
     let earlier = before.ended_paths.iter().copied().filter(|p| now < p.since + period(p));
-    let new = before.paths.iter().filter(|p| p.healthy_since.is_some()).map(|p| PathFailure { since: now, ..*p });
+    let new = before.paths.iter().filter(|p| p.healthy_since.is_some()).filter_map(|p| remembered(inputs, p));
     let mut ended: Vec<PathFailure> =
         earlier.chain(new).filter(|p| PathFailure::find(current, p.from, p.to, p.service).is_none()).collect();
     ended.sort_unstable();
     ended
+}
+
+/// The entry for a failure that ends now. The next failure of the path has one more recovery than the entry, so that of
+/// a harmless one has one fewer.
+fn remembered(inputs: &Inputs<'_>, path: &PathFailure) -> Option<PathFailure> {
+    let was_harmless = |service| is_harmless(inputs, service, path.to, path.since);
+    let is_excused = match path.service {
+        Some(service) => was_harmless(service),
+        None => {
+            let mut faults = inputs.before.short_faults.iter().filter(|fault| fault.region == path.to).peekable();
+            faults.peek().is_some() && faults.all(|fault| was_harmless(fault.service))
+        }
+    };
+    let recoveries = path.recoveries.checked_sub(u8::from(is_excused))?;
+    Some(PathFailure { since: inputs.now, recoveries, ..*path })
 }
 
 /// The earliest time at which a path to the region may fail: normally once the region has been healthy for

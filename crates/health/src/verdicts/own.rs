@@ -3,6 +3,7 @@
 use crate::aggregate::RegionCounts;
 use crate::inputs::Inputs;
 use crate::requests::signal::{self, PassiveSignal};
+use crate::short_faults::is_harmless;
 use crate::transition::{self, PRESUMED_HEALTHY, Transition};
 use crate::votes::Votes;
 use crate::votes::panel::EndpointVotes;
@@ -120,8 +121,11 @@ impl<'a> OwnEvidence<'a> {
     pub(super) fn apply(&self, endpoint: usize, step: Transition) -> EndpointHealth {
         let Inputs { fleet, now, .. } = *self.inputs;
         let is_passive = self.signals[endpoint].status.is_some();
-        let is_excused = is_passive || self.returns_with_region(endpoint);
-        transition::apply(&self.inputs.was(endpoint), step, is_excused, now, fleet.rules.up_after)
+        let was = self.inputs.was(endpoint);
+        let is_excused = is_passive
+            || self.returns_with_region(endpoint)
+            || is_harmless(self.inputs, self.inputs.service_of(endpoint), self.region_of(endpoint), was.since);
+        transition::apply(&was, step, is_excused, now, fleet.rules.up_after)
     }
 
     /// Whether a swept endpoint's verdict dates from its region's outage. It then returns without results, or on ones

@@ -29,15 +29,22 @@ pub(crate) fn paused(cx: &PlanningContext, kind: MoveKind) -> Option<Blocker> {
     Some(Blocker { reason: Reason::AutomationPaused { kind }, until: resumes_at })
 }
 
-/// The pause or freeze window that holds paced steps everywhere, and when it ends.
-pub(crate) fn steps_paused(cx: &PlanningContext) -> Option<Blocker> {
+/// An operator's pause or abort of the ramps, and when it ends.
+pub(crate) fn ramps_held(cx: &PlanningContext) -> Option<Blocker> {
     let view = cx.q.view;
     if view.intents.ramps_paused {
         return Some(Blocker { reason: Reason::RampHeld, until: None });
     }
-    if let Some(until) = view.intents.ramps_aborted_until.filter(|u| *u > view.wall) {
-        return Some(Blocker { reason: Reason::RampHeld, until: Some(cx.q.now + (until - view.wall)) });
+    let until = view.intents.ramps_aborted_until.filter(|u| *u > view.wall)?;
+    Some(Blocker { reason: Reason::RampHeld, until: Some(cx.q.now + (until - view.wall)) })
+}
+
+/// The pause or freeze window that holds paced steps everywhere, and when it ends.
+pub(crate) fn steps_paused(cx: &PlanningContext) -> Option<Blocker> {
+    if let Some(blocker) = ramps_held(cx) {
+        return Some(blocker);
     }
+    let view = cx.q.view;
     let window = cx.q.fleet.rules.freeze.iter().find(|w| w.from <= view.wall && view.wall < w.until)?;
     let reason = Reason::Frozen { reason: window.reason.clone() };
     Some(Blocker { reason, until: Some(cx.q.now + (window.until - view.wall)) })

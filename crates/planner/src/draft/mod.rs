@@ -24,6 +24,8 @@ pub(crate) struct Draft {
     pub(crate) touched: Vec<bool>,
     /// By split: it lost a region that is Down or not permitted.
     pub(crate) vacated: Vec<bool>,
+    /// By split: its step ended a detour.
+    pub(crate) returned: Vec<bool>,
     /// By split: the reasons it is waiting.
     pub(crate) waits: Vec<Vec<Reason>>,
     /// Regions that some split's goal would fill further.
@@ -48,6 +50,7 @@ impl Draft {
             fresh,
             touched: vec![false; splits],
             vacated: vec![false; splits],
+            returned: vec![false; splits],
             waits: vec![Vec::new(); splits],
             pending: vec![false; cx.regions],
             goal: None,

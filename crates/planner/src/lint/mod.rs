@@ -1,17 +1,18 @@
 //! The plan linter: derives from the input alone what a valid plan looks like, and reports every violation.
 //!
 //! It is the last check before a plan is authorised, and deliberately shares no code with the planner so that a bug
-//! there cannot hide here. From the cycle's output it trusts only the verdicts and the mass-failure alarms; it verifies
-//! all-down alarms.
+//! there cannot hide here. From the cycle's output it trusts only the verdicts, the findings and the mass-failure
+//! alarms; it verifies all-down alarms.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use tidegate_domain::{
     Alarm, Backends, Bps, ClassIx, ClassSplit, CycleInput, CycleOutput, EndpointHealth, EndpointIx, Fleet, GroupIx,
-    Health, Mono, Move, MoveKind, Plan, RegionIx, ServiceIx, Serving, TargetState, WeightSnapshot,
+    Health, Mono, Move, MoveKind, Plan, PlannerState, RegionIx, ServiceIx, Serving, TargetState, WeightSnapshot,
 };
 
+mod detours;
 mod dns;
 mod followers;
 mod limits;
@@ -39,6 +40,8 @@ pub enum LintRule {
     Drain,
     /// I9: a paced step above the share cap or before the settle time.
     ShareCap,
+    /// I9: a return from a detour that is too early or too large, or follows no short fault.
+    Detour,
     /// I10: an economic move within the dwell time.
     Residency,
     /// E1, E2, I13: an economic move of a cost-managed class without enough fresh evidence.
@@ -162,6 +165,8 @@ struct Lint<'a> {
     down_or_unknown: Vec<bool>,
     /// Endpoints that respond but are ejected as outliers, according to the cycle.
     ejected: BTreeSet<EndpointIx>,
+    /// The cycle's state, of which only the findings are read.
+    found: &'a PlannerState,
     /// The endpoint verdicts that the plan is based on.
     health: &'a [EndpointHealth],
     paused: bool,
@@ -225,6 +230,7 @@ impl<'a> Lint<'a> {
             frozen: (0..fleet.providers.len()).map(|p| is_frozen(input, output, p)).collect(),
             down_or_unknown: output.state.regions.iter().map(is_down_or_unknown).collect(),
             ejected: output.state.outliers.iter().filter(|o| o.is_ejected()).map(|o| o.endpoint).collect(),
+            found: &output.state,
             health: &output.state.endpoints,
             paused,
             violations: Vec::new(),

@@ -1,7 +1,7 @@
 //! Checks that each change from the previous plan is reported as a move and allowed now (I9, I10, I13, I16, E1, E2).
 
-use super::{Lint, LintRule, demand_share, shed};
-use tidegate_domain::{Bps, ClassSplit, CostDecision, Move, MoveBasis, MoveEvidence, MoveKind, RegionIx};
+use super::{Lint, LintRule, demand_share, detours, shed};
+use tidegate_domain::{Bps, ClassSplit, CostDecision, Move, MoveBasis, MoveEvidence, MoveKind, Reason, RegionIx};
 
 /// Tolerance per split for rounding shares to basis points of demand.
 const ROUNDING: u32 = 40;
@@ -25,7 +25,14 @@ pub(super) fn check(lint: &mut Lint) {
             }
             MoveKind::Safety => {}
             MoveKind::Voluntary if is_break_glass(lint, s, old) || returns_from_drill(lint, s, old) => {}
-            MoveKind::Voluntary | MoveKind::Economic => paced(lint, s, old, m),
+            MoveKind::Voluntary if matches!(m.cause, Reason::DetourEnded { .. }) => {
+                detours::check(lint, s, old);
+                chosen(lint, s, old);
+            }
+            MoveKind::Voluntary | MoveKind::Economic => {
+                paced(lint, s, old, m);
+                chosen(lint, s, old);
+            }
         }
     }
 }
@@ -47,14 +54,14 @@ fn is_break_glass(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> bool {
     covered > 0 && other <= slack
 }
 
-/// I9: whether only regions of an aborted drill gain a share. This is the other exemption from pacing.
+/// I9: whether only regions of an aborted drill gain a share. This is another exemption from pacing.
 fn returns_from_drill(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> bool {
     let Some(drilled) = lint.input.view.entries.aborted_drill else { return false };
     let mut gaining = s.weights.iter().filter(|weight| weight.share > old.share(weight.region));
     gaining.all(|weight| drilled.covers(lint.fleet, weight.region))
 }
 
-/// Checks a voluntary or economic move of the split `s` against every rule that paces or holds such moves.
+/// Checks a voluntary or economic move of the split `s` against the rules that pace such moves.
 fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
     let input = lint.input;
     let rules = &lint.fleet.rules;
@@ -73,11 +80,6 @@ fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
     if moved.is_some_and(|t| t + rules.settle > now) {
         violations.push((LintRule::ShareCap, "steps before the settle time is over".to_owned()));
     }
-    let changed = |r: &RegionIx| demand_share(Some(s), *r).abs_diff(demand_share(Some(old), *r)) > slack;
-    for r in regions().filter(|r| lint.frozen[lint.fleet.provider_of(*r).at()] && changed(r)) {
-        let name = &lint.fleet.regions[r.at()].name;
-        violations.push((LintRule::Api, format!("changes {name}, whose provider's API is impaired")));
-    }
     let ramping = lint.economic_ramps.contains(&(s.class, s.group));
     if m.kind == MoveKind::Economic {
         violations.extend(unproven(lint, s, old).map(|message| (LintRule::Evidence, message.to_owned())));
@@ -90,6 +92,25 @@ fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
     }
     if rules.freeze.iter().any(|f| f.from <= wall && wall < f.until) {
         violations.push((LintRule::Frozen, "a paced move in a freeze window".to_owned()));
+    }
+    for (rule, message) in violations {
+        lint.report(rule, Some(s), None, &message);
+    }
+}
+
+/// Checks the rules that also hold for the end of a detour: paused ramps, impaired provider APIs and `minRegionsOn`.
+fn chosen(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit) {
+    let fleet = lint.fleet;
+    let rules = &fleet.rules;
+    let wall = lint.input.view.wall;
+    let intents = &lint.input.view.intents;
+    let regions = || (0..fleet.regions.len()).map(RegionIx::from);
+    let slack = if shed(s) + shed(old) > 0 { ROUNDING } else { 0 };
+    let mut violations = Vec::new();
+    let changed = |r: &RegionIx| demand_share(Some(s), *r).abs_diff(demand_share(Some(old), *r)) > slack;
+    for r in regions().filter(|r| lint.frozen[lint.fleet.provider_of(*r).at()] && changed(r)) {
+        let name = &lint.fleet.regions[r.at()].name;
+        violations.push((LintRule::Api, format!("changes {name}, whose provider's API is impaired")));
     }
     if intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|u| u > wall) {
         violations.push((LintRule::Frozen, "a step of a ramp that an operator paused or aborted".to_owned()));

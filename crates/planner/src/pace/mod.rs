@@ -4,13 +4,15 @@
 //! that the safety tier moved in this cycle.
 //!
 //! `goal` and `cost_goal` say where a split should end up, and `pid` sizes an economic step. `unsettled`, `reversals`
-//! and `follow` can each refuse a step, and `break_glass` bypasses them. `failback` remembers what has to move back.
+//! and `follow` can each refuse a step, and `break_glass` bypasses them. `failback` remembers what has to move back,
+//! and `detour` moves it back at once if the fault was short.
 //!
 //! Economic moves also wait during a stall. When a service fails in a region, the headroom that it leaves is kept for
 //! it for `minDwell`, unless a cost decision or a failback needs it.
 
 mod break_glass;
 pub(crate) mod cost_goal;
+pub(crate) mod detour;
 pub(crate) mod failback;
 pub(crate) mod follow;
 mod goal;
@@ -226,13 +228,16 @@ fn drained_since(cx: &PlanningContext, split: usize, row: &[u16]) -> Option<Wall
     drains.filter_map(requested).max()
 }
 
-/// Takes one step towards the goal: a restore that an operator requested, or an economic move.
+/// Takes one step towards the goal: the end of a detour, a restore that an operator requested, or an economic move.
 fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal: &Ledger, unsettled: &UnsettledMoves) {
     let allowed_goal = within_share_max(cx, split, &draft.now, goal);
     let want: &[u16] = &allowed_goal;
     let gains = gaining_regions(cx, split, draft.now.row(split), want);
     for region in &gains {
         draft.pending[region.at()] = true;
+    }
+    if !draft.has_stepped(split) && detour::step(cx, draft, split) {
+        return;
     }
     let by_cost = cx.is_cost_managed(split) && returning_shares(cx, split, &draft.now).is_empty();
     if by_cost && gains.is_empty() && !draft.has_stepped(split) {

@@ -4,7 +4,7 @@
 //! Every oscillation consists of reversals, whatever causes it. Moves away from a region that is down, drained or
 //! returns errors are never counted or delayed.
 //!
-//! The window is 30 settle times, and allows four reversals. Restores are not counted either.
+//! The window is 30 settle times, and allows four reversals. Restores and the ends of detours are not counted either.
 
 use crate::context::PlanningContext;
 use crate::context::pauses::Blocker;
@@ -56,7 +56,8 @@ pub(crate) fn record(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> (Vec<L
         let group = new.group;
         lowered.extend(higher(old, new).map(|region| LoweredWeight { class, group, region, at }));
         reversed[split] = reverses(cx, split, higher(new, old));
-        if reversed[split] && draft.kind(split) != MoveKind::Safety && is_optional(cx, split) {
+        let is_exempt = draft.kind(split) == MoveKind::Safety || draft.returned[split];
+        if reversed[split] && !is_exempt && is_optional(cx, split) {
             reversals.push(Reversal { class, at });
         }
     }

@@ -49,6 +49,13 @@ pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
         }
         Reason::UserPath { affected, eligible } => user_path_message(usize::from(*affected), usize::from(*eligible)),
         Reason::Recovering { left } => format!("is responding again and must stay healthy for {left} more"),
+        Reason::Detour { region, left } => format!(
+            "the fault in {} was short, so traffic returns in one step in {left} if it stays healthy and has room",
+            fleet.regions[region.at()].name
+        ),
+        Reason::DetourEnded { region } => {
+            format!("{} is healthy again after a short fault", fleet.regions[region.at()].name)
+        }
         Reason::FailureFollowed { from, to } => {
             let name = |r: &RegionIx| &fleet.regions[r.at()].name;
             format!("the failures in {} followed the traffic to {}", name(from), name(to))

@@ -4,8 +4,8 @@ use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse
 use std::collections::BTreeMap;
 use tidegate_domain::{
     ApiOverride, Automation, AutomationSwitch, CellView, ClassIx, Drain, EndpointTraffic, GroupIx, Intents, LostMember,
-    MilliRps, Mono, Observations, PolicyAnswer, PolicyMask, Principal, ProbeFailure, Restore, RttClass, Scope,
-    SiteSignal, TargetState, TrafficStats, VantageHealth, VantageReport, Wall,
+    MilliRps, Mono, MovedPrimary, Observations, PolicyAnswer, PolicyMask, Principal, ProbeFailure, Restore, RttClass,
+    Scope, SiteSignal, TargetState, TrafficStats, VantageHealth, VantageReport, Wall,
 };
 use tidegate_proto::record as w;
 
@@ -21,7 +21,8 @@ mirror! {
     TrafficStats => w::Traffic { service, region, group, edges, degraded, failing, succeeding, issued, errors }
         (slow, slow_requests, slow_ms, baseline_ms)
     EndpointTraffic => w::EndpointTraffic { endpoint; traffic }
-    SiteSignal => w::SiteSignal { region, service, group, failing, partly_failing }
+    SiteSignal => w::SiteSignal { region, service, group, failing, partly_failing, has_errors }
+    MovedPrimary => w::MovedPrimary { service, at }
     CellView => w::CellView { quotas as quotas_mrps, places_workers }
     ApiOverride => w::ApiOverride { provider, impaired, reason, by, until }
     Drain => w::Drain { id, service, until, grace as grace_ms, break_glass, drill, reason, by, at; scope }
@@ -71,6 +72,7 @@ impl Wire<w::View> for Observations {
             needed_outliers,
             signals,
             lost_members,
+            moved_primaries,
             held_receivers,
             entries,
             cost,
@@ -94,6 +96,7 @@ impl Wire<w::View> for Observations {
             } else {
                 lost_members.iter().map(|m| m.since.0).collect()
             },
+            moved_primaries: moved_primaries.to_wire(),
             held_receivers: held_receivers.to_wire(),
             lists_down_backends: false,
             entries: entries.to_wire(),
@@ -115,6 +118,7 @@ impl Wire<w::View> for Observations {
             signals,
             lost_members,
             mut lost_since,
+            moved_primaries,
             held_receivers,
             lists_down_backends: _,
             entries,
@@ -142,6 +146,7 @@ impl Wire<w::View> for Observations {
             needed_outliers: parse("Observations.needed_outliers", needed_outliers)?,
             signals: parse("Observations.signals", signals)?,
             lost_members: lost_members.into_iter().zip(lost_since).map(lost).collect::<Result<_, RecordError>>()?,
+            moved_primaries: parse("Observations.moved_primaries", moved_primaries)?,
             held_receivers: parse("Observations.held_receivers", held_receivers)?,
             entries: parse("Observations.entries", entries)?,
             cost: parse("Observations.cost", cost)?,

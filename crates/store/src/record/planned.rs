@@ -3,10 +3,10 @@
 use crate::record::codec::{Field, RecordError, Wire, mirror, missing, parse, record, values};
 use tidegate_domain::plan::MeasuredShed;
 use tidegate_domain::{
-    ApiCause, ApiImpairment, ClassIx, ClassSplit, CutOffCause, CutOffProber, CycleInput, CycleOutput, DisplacedShare,
-    Diversion, EndpointHealth, EndpointIx, FollowedFailure, Health, LowVisibility, LoweredWeight, Mono, Outlier,
-    Partition, PassiveFailure, PathFailure, PathFrom, PidState, Plan, PlannerState, Ramp, Reversal, Serving,
-    SharedSlowdown, Subject, SuspectedPath, Verdict, Vote, WeightSnapshot,
+    ApiCause, ApiImpairment, ClassIx, ClassSplit, CutOffCause, CutOffProber, CycleInput, CycleOutput, Detour,
+    DisplacedShare, Diversion, EndpointHealth, EndpointIx, FollowedFailure, Health, LowVisibility, LoweredWeight, Mono,
+    Outlier, Partition, PassiveFailure, PathFailure, PathFrom, PidState, Plan, PlannerState, Ramp, Reversal, Serving,
+    SharedSlowdown, ShortFault, Subject, SuspectedPath, Verdict, Vote, WeightSnapshot,
 };
 use tidegate_proto::record as w;
 
@@ -24,7 +24,10 @@ mirror! {
     ClassSplit => w::ClassSplit { class, group, weights, spill; serving }
     PlannerState => w::State { endpoints, regions, providers, recent_downs, plan, before_downs, ramps, moved, forced,
         returning, displaced, lowered, reversals, cut_off, paths, passive_failures, outliers, apis, partition,
-        suspected_paths, low_visibility, diversions, followed_failures, slowdowns, ended_paths, pools, edges }
+        suspected_paths, low_visibility, diversions, followed_failures, slowdowns, ended_paths, pools, edges,
+        short_faults, detours }
+    ShortFault => w::ShortFault { service, region, since, passing_since, is_harmless }
+    Detour => w::Detour { class, group, region, fault_since, home }
     CutOffProber => w::CutOff { vantage, since, healthy_since; cause }
     Partition => w::Partition { since, lost }
     ApiImpairment => w::ApiImpairment { provider, since; cause }

@@ -67,6 +67,8 @@ impl Wire<w::Reason> for Reason {
                 Kind::UserPath(w::UserPathFailure { affected: affected.to_wire(), eligible: eligible.to_wire() })
             }
             Self::Recovering { left } => Kind::RecoveringMs(left.0),
+            Self::Detour { region, left } => Kind::Detour(w::DetourWait { region: region.to_wire(), left_ms: left.0 }),
+            Self::DetourEnded { region } => Kind::DetourEnded(region.to_wire()),
             Self::Drained { id } => Kind::Drained(*id),
             Self::NoEndpoint => Kind::NoEndpoint(w::Nothing {}),
             Self::Full { limit } => Kind::FullMrps(limit.0),
@@ -123,6 +125,10 @@ impl Wire<w::Reason> for Reason {
                 eligible: parse("Reason.eligible", eligible)?,
             },
             Kind::RecoveringMs(left) => Self::Recovering { left: Millis(left) },
+            Kind::Detour(w::DetourWait { region, left_ms }) => {
+                Self::Detour { region: parse("Reason.region", region)?, left: Millis(left_ms) }
+            }
+            Kind::DetourEnded(region) => Self::DetourEnded { region: parse("Reason.region", region)? },
             Kind::Drained(id) => Self::Drained { id },
             Kind::NoEndpoint(w::Nothing {}) => Self::NoEndpoint,
             Kind::FullMrps(limit) => Self::Full { limit: MilliRps(limit) },

@@ -26,7 +26,7 @@ use target::Target;
 use tidegate_config::Database;
 use tidegate_controller::{Input, Model};
 use tidegate_domain::FailoverPhase::{Fencing, Promoting, Routing};
-use tidegate_domain::{Fleet, MemberSet, Millis, Mono};
+use tidegate_domain::{EpochStamp, Fleet, MemberSet, Millis, Mono};
 use tidegate_failover::core::ProxyConfirmations;
 use tidegate_failover::{DatabaseRecordError, DatabaseRecordStore};
 use tidegate_proto::v1::PeerRoute;
@@ -76,6 +76,11 @@ pub(crate) struct Routes(Mutex<Vec<RoutedDatabase>>);
 impl Routes {
     fn all(&self) -> MutexGuard<'_, Vec<RoutedDatabase>> {
         lock(&self.0)
+    }
+
+    /// The epoch of each database's writer.
+    pub(crate) fn epochs(&self) -> Vec<(Arc<Database>, EpochStamp)> {
+        self.all().iter().map(|routed| (Arc::clone(&routed.database), routed.target.writer.stamp)).collect()
     }
 
     /// Returns the routes to publish. Call [`Self::published`] after publishing them.

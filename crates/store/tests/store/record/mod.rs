@@ -279,6 +279,26 @@ fn user_path_fields_round_trip() {
 }
 
 #[test]
+fn detour_fields_round_trip() {
+    let (service, region) = (ServiceIx(1), RegionIx(2));
+    let fault = ShortFault { service, region, since: Mono(3), passing_since: Some(Mono(4)), is_harmless: true };
+    let home = vec![Weight { region, share: Bps::FULL }];
+    let detour = Detour { class: ClassIx(5), group: GroupIx(6), region, fault_since: Mono(3), home };
+    let state = PlannerState { short_faults: vec![fault], detours: vec![detour], ..PlannerState::default() };
+    assert_eq!(decode_state(&encode_state(&state)), Ok(state));
+
+    let signal = SiteSignal { region, service, group: None, failing: false, partly_failing: false, has_errors: true };
+    let moved_primaries = vec![MovedPrimary { service, at: Mono(7) }];
+    let view = Observations { signals: vec![signal], moved_primaries, ..Observations::default() };
+    assert_eq!(decode_view(&encode_view(&view)), Ok(view));
+
+    let waits = vec![Reason::Detour { region, left: Millis(8) }, Reason::DetourEnded { region }];
+    let split = SplitReport { class: ClassIx(5), group: GroupIx(6), regions: Vec::new(), waits };
+    let report = CycleReport { splits: vec![split], ..CycleReport::default() };
+    assert_eq!(decode_report(&encode_report(&report)), Ok(report));
+}
+
+#[test]
 fn large_values_are_chunked_and_reassembled() {
     for len in [0, 1, BLOB_MAX - 17, BLOB_MAX - 16, BLOB_MAX - 15, BLOB_MAX, 3 * BLOB_MAX + 5] {
         let value: Vec<u8> = (0..len).map(|i| (i / 7) as u8).collect();

@@ -61,6 +61,18 @@ fn failover_moves_it_whole_and_only_an_operator_moves_it_back() {
 }
 
 #[test]
+fn short_fault_is_a_detour_only_if_the_data_is_a_cache() {
+    for data in ["local", "cache"] {
+        let world = &mut application(data, &[]).0;
+        world.set_provider_down("aws", true);
+        world.run(10);
+        assert_eq!(world.rps(0, AWS), 0);
+        world.set_provider_down("aws", false);
+        assert_eq!(world.run_until(25, |world| world.rps(0, AWS) > 0).is_some(), data == "cache");
+    }
+}
+
+#[test]
 fn cluster_without_the_data_store_gets_neither_a_drain_nor_a_failover() {
     let world = &mut application("local", &[]).0;
     world.deployment("redis", "gcp-nl").scale(0);

@@ -333,6 +333,7 @@ impl Draw {
             cost: CostEvaluation::default(),
             needed_outliers: Vec::new(),
             signals: Vec::new(),
+            moved_primaries: Vec::new(),
             cell: None,
             held_receivers: self.list(Draw::region),
             entries: Default::default(),
