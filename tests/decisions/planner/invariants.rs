@@ -145,6 +145,15 @@ fn demand(input: &CycleInput, split: &ClassSplit) -> u64 {
     input.fleet.demand(split.class, split.group).max(measured.map_or(MilliRps(0), |m| m.2)).0
 }
 
+/// Whether the class's fault in the region was short, and the checks have passed for long enough since.
+fn has_ended(input: &CycleInput, output: &CycleOutput, class: ClassIx, region: RegionIx) -> bool {
+    let site = (input.fleet.classes[class.at()].service, region);
+    let fault = output.state.short_faults.iter().find(|fault| (fault.service, fault.region) == site);
+    let Some(&ShortFault { since, passing_since: Some(passing_since), .. }) = fault else { return false };
+    let length = passing_since.since(since).0;
+    length < 60_000 && input.now.since(passing_since).0 >= input.fleet.rules.up_after.0.max(length / 2)
+}
+
 /// Checks I6, I8, I9 and I16 with independent sums.
 fn check(input: &CycleInput, output: &CycleOutput) -> Result<(), TestCaseError> {
     let fleet = &input.fleet;
@@ -177,11 +186,13 @@ fn check(input: &CycleInput, output: &CycleOutput) -> Result<(), TestCaseError> 
         if matches!(m.cause, Reason::Drained { id } if !drained(id)) {
             return Err(failure("I9: drained without a drain".to_owned()));
         }
-        if m.share > fleet.rules.share_cap {
-            return Err(failure(format!("I9: a step of {}", m.share)));
-        }
         let before = input.state.plan.as_ref().and_then(|p| p.split(m.class, m.group));
         let after = plan.split(m.class, m.group).unwrap();
+        let ends_detour =
+            matches!(m.cause, Reason::DetourEnded { region } if has_ended(input, output, m.class, region));
+        if m.share > fleet.rules.share_cap && !ends_detour {
+            return Err(failure(format!("I9: a step of {}", m.share)));
+        }
         let carried = |s: &ClassSplit, r| u64::from(s.share(r).get()) * (10_000 - shed_bps(s)) / 10_000;
         for overridden in input.view.intents.api_overrides.iter().filter(|w| w.impaired && w.until > input.view.wall) {
             let own =
@@ -194,7 +205,7 @@ fn check(input: &CycleInput, output: &CycleOutput) -> Result<(), TestCaseError> 
                 }
             }
         }
-        if fleet.rules.freeze.iter().any(|z| z.from <= input.view.wall && input.view.wall < z.until) {
+        if !ends_detour && fleet.rules.freeze.iter().any(|z| z.from <= input.view.wall && input.view.wall < z.until) {
             return Err(failure("I16: a paced move in a freeze window".to_owned()));
         }
     }

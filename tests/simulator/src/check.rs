@@ -240,6 +240,7 @@ pub fn replays(
 }
 
 pub mod answers;
+mod detour;
 pub mod limits;
 pub mod paced;
 pub mod terms;

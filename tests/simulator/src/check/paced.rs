@@ -1,7 +1,10 @@
 //! I9, I10, I13, I16: checks voluntary moves against the pacing rules and the class's earlier moves. I9 also covers
 //! non-safety changes at a provider whose API is impaired, and safety moves that nothing forced.
+//!
+//! The return after a short fault is exempt from the share cap, the settle and dwell times, and freeze windows.
 
 use super::Evidence;
+use super::detour::{self, Departures};
 use super::limits::capacity_used;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
@@ -40,10 +43,11 @@ pub struct PacingChecker {
     moved: BTreeMap<ClassIx, Mono>,
     /// The newest step of an economic move of a class.
     economic: BTreeMap<ClassIx, Mono>,
+    departures: Departures,
 }
 
 /// The part of a split's demand that `region` carries, in hundred-millionths.
-fn load_share(split: &ClassSplit, region: RegionIx) -> u64 {
+pub(super) fn load_share(split: &ClassSplit, region: RegionIx) -> u64 {
     let shed = if let Serving::Routed { shed } = split.serving { u64::from(shed.get()) } else { 0 };
     u64::from(split.share(region).get()) * (10_000 - shed)
 }
@@ -114,6 +118,8 @@ impl PacingChecker {
     /// Rebases times onto a new leader whose clock reads `new` when the old leader's read `old`. Times from before the
     /// new clock started are too old to matter.
     pub fn rebase_clock(&mut self, old: Mono, new: Mono) {
+        // A new leader ends no detour of the old one.
+        self.departures = Departures::default();
         for moments in [&mut self.moved, &mut self.economic] {
             moments.retain(|_, at| {
                 let then = new.0.checked_sub(old.0.saturating_sub(at.0));
@@ -146,10 +152,11 @@ impl PacingChecker {
             if change.kind == Some(MoveKind::Safety) && !forced {
                 violations.push(format!("I9: {}: a safety move that nothing forces", change.name(&input.fleet)));
             }
-            self.check_change(input, change, &mut violations);
+            self.check_change(input, found, change, &mut violations);
         }
         for change in &changes {
             self.moved.insert(change.new.class, input.now);
+            self.departures.record(change.old, change.new, input.now);
             if change.kind == Some(MoveKind::Economic) {
                 self.economic.insert(change.new.class, input.now);
             }
@@ -157,7 +164,13 @@ impl PacingChecker {
         if violations.is_empty() { Ok(()) } else { Err(violations) }
     }
 
-    fn check_change(&self, input: &CycleInput, change: &Change<'_>, violations: &mut Vec<String>) {
+    fn check_change(
+        &self,
+        input: &CycleInput,
+        found: &PlannerState,
+        change: &Change<'_>,
+        violations: &mut Vec<String>,
+    ) {
         let (fleet, class) = (&*input.fleet, change.new.class);
         let name = change.name(fleet);
         let mut report = |invariant: &str, what: &str| violations.push(format!("{invariant}: {name}: {what}"));
@@ -166,11 +179,14 @@ impl PacingChecker {
             return;
         }
         let (rules, wall, now) = (&fleet.rules, input.view.wall, input.now);
-        if shifted(fleet, change) > cap(rules.share_cap, change) {
+        let ends_detour = kind == MoveKind::Voluntary
+            && detour::is_return(input, found, change.old, change.new)
+            && self.departures.cover(input, found, change.old, change.new);
+        if !ends_detour && shifted(fleet, change) > cap(rules.share_cap, change) {
             report("I9", &format!("a {} step above the share cap", kind.as_str()));
         }
         let moved = self.moved.get(&class).copied();
-        if moved.is_some_and(|at| at + rules.settle > now) {
+        if !ends_detour && moved.is_some_and(|at| at + rules.settle > now) {
             report("I9", &format!("a {} step before the last move has settled", kind.as_str()));
         }
         let serving = change.new.weights.len();
@@ -178,7 +194,7 @@ impl PacingChecker {
             report("I9", &format!("{serving} regions keep traffic, the minimum is {}", rules.min_serving_regions));
         }
         let frozen = rules.freeze.iter().any(|f| f.from <= wall && wall < f.until);
-        if frozen {
+        if frozen && !ends_detour {
             let invariant = if kind == MoveKind::Economic { "I16" } else { "I9" };
             report(invariant, &format!("{} move in a freeze window", kind.as_str()));
         }

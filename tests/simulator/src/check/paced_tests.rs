@@ -4,7 +4,7 @@ use super::*;
 use crate::fixtures::{example_fleet, path_failure, reports};
 use std::sync::Arc;
 use tidegate_domain::{
-    AutomationSwitch, EndpointHealth, FreezeWindow, Millis, Observations, Permitted, PolicyMask, Principal,
+    AutomationSwitch, EndpointHealth, FreezeWindow, Millis, Observations, Permitted, PolicyMask, Principal, ShortFault,
     VantageReport, Wall, Weight,
 };
 
@@ -163,6 +163,33 @@ fn move_times_survive_a_leader_change() {
     // A move from before the new clock started is forgotten.
     paced.rebase_clock(after(5_000), Mono(1_000_000_000));
     assert_eq!(step_violations(&mut paced, &input(&fleet, Mono(1_000_000_000)), MoveKind::Voluntary), NONE);
+}
+
+#[test]
+fn i9_and_i16_exempt_only_the_return_after_a_short_fault() {
+    let mut fleet = fleet();
+    fleet.rules.freeze.push(FreezeWindow { from: WALL, until: WALL + Millis(1), reason: "close".to_owned() });
+    let service = fleet.classes[CLASS.at()].service;
+    // The first region loses its 80 % to a fault of `length` ms. After `passed` ms more, it has `share`.
+    let passes = |length: u64, passed: u64, share: u64, edit: fn(&mut CycleInput, &mut PacingChecker)| {
+        let mut paced = PacingChecker::default();
+        let away = plan(10_000);
+        paced.decided(&input(&fleet, NOW), &outage(&fleet), (&plan(2_000), &away), &kinds(MoveKind::Safety)).unwrap();
+        let passing_since = Some(after(length));
+        let fault = ShortFault { service, region: RegionIx(0), since: NOW, passing_since, is_harmless: true };
+        let found = PlannerState { short_faults: vec![fault], ..PlannerState::default() };
+        let mut later = input(&fleet, after(length + passed));
+        edit(&mut later, &mut paced);
+        paced.decided(&later, &found, (&away, &plan(10_000 - share)), &kinds(MoveKind::Voluntary)).is_ok()
+    };
+    assert!(passes(3_000, 4_500, 8_000, |_, _| ()));
+    assert!(passes(59_000, 29_500, 8_000, |_, _| ()));
+    assert!(!passes(3_000, 4_499, 8_000, |_, _| ()), "before `upAfter`");
+    assert!(!passes(59_000, 29_499, 8_000, |_, _| ()), "before half of the fault's length");
+    assert!(!passes(60_000, 30_000, 8_000, |_, _| ()), "an outage");
+    assert!(!passes(3_000, 4_500, 9_000, |_, _| ()), "more than it lost");
+    assert!(!passes(3_000, 4_500, 8_000, |input, _| input.view.intents.ramps_paused = true), "a pause");
+    assert!(!passes(3_000, 4_500, 8_000, |_, paced| paced.rebase_clock(NOW, NOW)), "a new leader");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! I19: a class makes at most four optional moves that undo earlier ones within 30 settle times.
+//! The return after a short fault is not one of them.
 
+use super::detour;
 use super::paced::MoveKinds;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
@@ -59,7 +61,9 @@ impl UndoChecker {
             lowered.retain(|region, at| *at + window > now && !is_drained(*region));
             if raised(old, new).iter().any(|region| lowered.contains_key(region)) {
                 lowered.clear();
-                let forced = kinds.get(&(new.class, new.group)) == Some(&MoveKind::Safety)
+                let kind = kinds.get(&(new.class, new.group));
+                let forced = kind == Some(&MoveKind::Safety)
+                    || (kind == Some(&MoveKind::Voluntary) && detour::is_return(input, found, old, new))
                     || [old, new].iter().any(|split| split.serving != Serving::Routed { shed: Bps::ZERO })
                     || old.weights.iter().any(|w| is_drained(w.region) || returns_errors(w.region));
                 reversed.extend((!forced).then_some(new.class));
