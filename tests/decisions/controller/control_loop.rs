@@ -89,13 +89,14 @@ fn waits_start_again_in_full_after_a_restart() {
     w.run(9_500);
     assert_eq!(w.share("payroll/eu", "edge-de", "aws"), 2600, "the settle time between two steps (I9)");
     w.until(2_000, "second step", |w| w.share("payroll/eu", "edge-de", "aws") == 0);
-    let mut w = World::settled(payroll(&[("minDwell: 30min", "minDwell: 20s")]));
+    let mut w = World::settled(payroll(&[("minDwell: 30min", "minDwell: 80s")]));
     w.kill("aws");
     w.until_empty(3_000, "aws");
+    w.run(60_000);
     w.dead.clear();
     w.run(15_000);
     w.restart();
-    w.run(19_500);
+    w.run(79_500);
     assert_eq!(w.carried("aws"), 0, "dwell time (I10)");
     w.until(40_000, "back", |w| w.share("payroll/eu", "edge-de", "aws") == 6000);
     checks::all_invariants(&w).unwrap();
@@ -109,6 +110,7 @@ fn failback_resumes_after_restart() {
     w.until_empty(3_000, "aws");
     let committed = w.sim_store.committed().unwrap();
     assert!(!committed.returning.is_empty() && !committed.displaced.is_empty());
+    w.run(60_000);
     w.dead.clear();
     w.until(60_000, "first step", |w| w.share("payroll/eu", "edge-de", "aws") > 0);
     let committed = w.sim_store.committed().unwrap();

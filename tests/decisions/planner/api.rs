@@ -113,7 +113,7 @@ fn failback_happens_after_the_impairment_ends() {
     let mut w = World::steady(fleet_with_apis());
     let then = w.weights();
     w.dead.push(region(&w.fleet, "aws/eu-central-1"));
-    w.run(5_000);
+    w.run(65_000);
     w.break_api("aws");
     w.run(5_000);
     w.dead.clear();

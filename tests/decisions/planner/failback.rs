@@ -35,9 +35,9 @@ fn missing(w: &World, then: &[Vec<Weight>]) -> Vec<String> {
 #[test]
 fn shares_are_restored_after_an_outage_under_raised_demand() {
     for percent in [60, 80, 90, 95, 98, 100, 102, 105] {
-        for (lowered, repaired) in
-            [(4_000, 6_000), (8_000, 20_000), (12_000, 45_000), (30_000, 12_500), (20_000, 33_000)]
-        {
+        let short = [(4_000, 6_000), (8_000, 20_000), (12_000, 45_000), (30_000, 12_500), (20_000, 33_000)];
+        let long = short.map(|(lowered, repaired)| (lowered + 60_000, repaired + 60_000));
+        for (lowered, repaired) in short.into_iter().chain(long) {
             let mut w = World::with_short_dwell(shipped());
             let then = w.weights();
             raise_demand(&mut w, percent);
@@ -66,7 +66,8 @@ fn shares_are_restored_after_an_outage_under_raised_demand() {
 /// healthy and has settled.
 #[test]
 fn shares_are_restored_after_any_sequence_of_events() {
-    let actions = prop::collection::vec((0_u8..8, any::<u8>(), 500_u64..20_000), 1..12);
+    let duration = prop_oneof![4 => 500_u64..20_000, 1 => 60_000_u64..70_000];
+    let actions = prop::collection::vec((0_u8..8, any::<u8>(), duration), 1..12);
     let scenario = |actions: Vec<(u8, u8, u64)>| {
         let mut w = World::with_short_dwell(shipped());
         let then = w.weights();
@@ -106,7 +107,7 @@ fn restart_during_failback_does_not_change_the_outcome() {
     raise_demand(&mut w, 102);
     w.run(4_000);
     w.kill("aws");
-    w.run(12_000);
+    w.run(72_000);
     w.demand.clear();
     w.dead.clear();
     let eu = class(&w.fleet, "payroll/eu");

@@ -124,16 +124,16 @@ fn held_region_takes_over_as_soon_as_the_others_are_down() {
     assert_eq!((w.share("payroll/eu", "edge-de", AWS), &w.report().alarms[..]), (10_000, &[][..]));
 }
 
-/// AWS is slow for 15 s and then fast for 15 s, for ten minutes.
+/// AWS is slow for 70 s, which is no short fault, and then fast for 15 s, again and again.
 #[test]
 fn i19_bounds_reversals_but_never_delays_a_safety_move_or_drain() {
     let mut w = three_regions(100);
     let aws = endpoints(&w, &[AWS]);
     let share = |w: &World| w.share("payroll/eu", "edge-de", AWS);
     let (mut reversals, mut rising, mut waited) = (Vec::new(), None, false);
-    for step in 0..1_200 {
+    for step in 0..1_600 {
         let before = share(&w);
-        tick(&mut w, &aws, &[], |_| if step % 60 < 30 { TargetState::Slow } else { TargetState::Ok });
+        tick(&mut w, &aws, &[], |_| if step % 170 < 140 { TargetState::Slow } else { TargetState::Ok });
         if share(&w) != before && rising.replace(share(&w) > before) == Some(share(&w) < before) {
             reversals.push(w.clock);
         }

@@ -64,7 +64,7 @@ fn path_failure_ends_after_recovery_delay_and_weight_ramps_back() {
     w.run(30_000);
     let before = w.share("payroll/eu", "edge-de", "aws/eu-central-1");
     blind(&mut w, &["outside-1", "outside-2"], "aws/eu-central-1");
-    w.run(5_000);
+    w.run(65_000);
     w.blind.clear();
     w.tick(500);
     let healthy = w.clock;

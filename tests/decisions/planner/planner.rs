@@ -56,14 +56,16 @@ fn an_outage_moves_at_once_and_within_the_permitted_set() {
 
 #[test]
 fn failback_waits_for_dwell_time_and_ramps() {
-    let mut w = World::with_short_dwell(payroll());
+    let mut fleet = payroll();
+    fleet.rules.min_dwell = Millis(80_000);
+    let mut w = World::settled(fleet);
     let before = w.plan().splits.clone();
     w.kill("aws");
-    w.run(8_000);
     let died = w.clock;
+    w.run(68_000);
     w.dead.clear();
     let mut steps = Vec::new();
-    while w.clock < died + 120_000 {
+    while w.clock < died + 180_000 {
         w.tick(500);
         let c = class(&w.fleet, "payroll/eu");
         let moves = w.report().moves.iter().filter(|m| m.class == c);
@@ -75,7 +77,7 @@ fn failback_waits_for_dwell_time_and_ramps() {
     }
     assert!(steps.iter().all(|s| s.1 == MoveKind::Economic && s.2 <= 3400), "{steps:?}");
     assert_eq!(steps.len(), 2, "{steps:?}");
-    assert!(steps[1].0 - steps[0].0 >= 10_000);
+    assert!(steps[0].0 - died >= 80_000 && steps[1].0 - steps[0].0 >= 10_000);
     assert_eq!(w.plan().splits.len(), before.len());
     for (now, then) in w.plan().splits.iter().zip(&before) {
         assert_eq!(now.weights, then.weights, "{} {:?}", w.fleet.class_name(now.class), now.group);

@@ -146,7 +146,7 @@ fn a_provider_that_comes_back_changes_the_plan_once() {
     let aws = provider(&w.fleet, "aws");
     let fleet = w.fleet.clone();
     let in_aws = |e: usize| fleet.provider_of(fleet.endpoints[e].region) == aws;
-    w.run_failing(8_000, in_aws);
+    w.run_failing(68_000, in_aws);
     let mut plan = w.plan().clone();
     let mut messages = Vec::new();
     // Its six endpoints recover one every 150 ms.

@@ -6,7 +6,7 @@ spec:
   lasts: 34min
   network: { delay: 100us..2ms, jitter: 1ms, loss: 0.1 % }
   faults:
-    - { at: 40s..50s, lasts: 60s, what: down, of: aws }
+    - { at: 40s..50s, lasts: 90s, what: down, of: aws }
     - { at: 200s..210s, lasts: 40s, what: crash, of: any-vantage }
     # During the economic move, which starts 30 minutes after the previous move.
     - { at: 1840s..1860s, lasts: 20s, what: pause, of: any-vantage }

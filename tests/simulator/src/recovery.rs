@@ -386,7 +386,7 @@ mod tests {
 
     #[test]
     fn unrestored_weight_is_reported() {
-        let scenario = scenario(DOWN, "carriesAgainWithin: 80s");
+        let scenario = one_fault("200s", &format!("at: 35s, lasts: 70s, what: {DOWN}"), "carriesAgainWithin: 80s");
         let played = |min_dwell: u64| {
             let mut candidate = run::fleet(&scenario).unwrap();
             Arc::make_mut(&mut candidate.fleet).rules.min_dwell = Millis(min_dwell);
@@ -395,6 +395,15 @@ mod tests {
         let soon = played(30_000);
         assert_eq!((soon.broken, soon.refilled.len()), (vec![], 1));
         let seen = played(1_800_000).broken;
-        assert_mentions(&seen, "aws, repaired at 55 s, regained its traffic never, expected within 80000 ms");
+        assert_mentions(&seen, "aws, repaired at 105 s, regained its traffic never, expected within 80000 ms");
+    }
+
+    #[test]
+    fn traffic_returns_from_a_short_fault_whatever_the_dwell_time() {
+        let scenario = scenario(DOWN, "carriesAgainWithin: 20s");
+        let mut candidate = run::fleet(&scenario).unwrap();
+        Arc::make_mut(&mut candidate.fleet).rules.min_dwell = Millis(1_800_000);
+        let outcome = run::run(&scenario, &candidate, 1, false).unwrap();
+        assert_eq!((outcome.broken, outcome.refilled.len()), (vec![], 1));
     }
 }

@@ -183,15 +183,15 @@ fn host_stall_moves_nothing() {
 
 #[test]
 fn recovery_ramps_slowly_after_dwell_time() {
-    let mut w = World::settled(quick());
+    let mut w = World::settled(payroll(&[("minDwell: 30min", "minDwell: 80s")]));
     let before = weights(&w.plan());
     w.kill("aws");
     w.until_empty(4_000, "aws");
     let left = w.clock;
-    w.run(5_000);
+    w.run(65_000);
     w.dead.clear();
     let mut shares = vec![(w.clock, w.share("payroll/eu", "edge-de", "aws"))];
-    while w.clock < left + 90_000 {
+    while w.clock < left + 150_000 {
         w.run(100);
         let share = w.share("payroll/eu", "edge-de", "aws");
         if share != shares.last().unwrap().1 {
@@ -200,7 +200,7 @@ fn recovery_ramps_slowly_after_dwell_time() {
     }
     let steps: Vec<u16> = shares.iter().map(|s| s.1).collect();
     assert_eq!(steps, [0, 3400, 6000]);
-    assert!(shares[1].0 - left >= 20_000, "dwell time: {} ms", shares[1].0 - left);
+    assert!(shares[1].0 - left >= 80_000, "dwell time: {} ms", shares[1].0 - left);
     assert!((10_000..11_500).contains(&(shares[2].0 - shares[1].0)), "settle: {shares:?}");
     assert_eq!(weights(&w.plan()), before);
     final_checks(&w);

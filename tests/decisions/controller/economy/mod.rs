@@ -170,6 +170,7 @@ fn failover_picks_cheapest_region_and_returns_only_if_it_pays() {
     fixture.dead = vec![AWS];
     (0..3).for_each(|_| fixture.advance(1));
     assert_eq!(fixture.shares(0), [0, 0, 100, 0]);
+    fixture.minutes(1);
     fixture.dead.clear();
     fixture.minutes(60);
     assert_eq!(fixture.moves().first(), None);
