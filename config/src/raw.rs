@@ -503,7 +503,8 @@ pub(crate) struct RulesSpec {
     pub(crate) share_cap: Option<At<ShareText>>,
     /// Minimum time between two voluntary steps of one class. Defaults to 10s.
     pub(crate) settle: Option<At<DurationText>>,
-    /// Dwell time: how long a cost move or failback waits after any move of the class. Defaults to 30min.
+    /// Dwell time: how long a cost move or failback waits after any move of the class. The return from a fault of under
+    /// a minute does not wait. Defaults to 30min.
     #[serde(alias = "minResidency")]
     pub(crate) min_dwell: Option<At<DurationText>>,
     /// Age at which a vantage report becomes stale. Defaults to 3s.
@@ -521,12 +522,12 @@ pub(crate) struct RulesSpec {
     pub(crate) probe_budget: Option<At<u32>>,
     /// How much cheaper a region must be to justify a cost move. Defaults to 5 %.
     pub(crate) economic_margin: Option<At<ShareText>>,
-    /// Periods in which only safety moves are allowed.
+    /// Periods in which only safety moves, and returns from faults of under a minute, are allowed.
     #[serde(default)]
     pub(crate) freeze: Vec<FreezeSpec>,
 }
 
-/// A period in which only safety moves are allowed.
+/// A period in which only safety moves, and returns from faults of under a minute, are allowed.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct FreezeSpec {
