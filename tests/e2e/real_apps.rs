@@ -35,7 +35,7 @@ async fn slow_pages_an_error_and_a_websocket_stay_in_their_cloud() -> Result<()>
     let slow = ["django.page_of_8_s", "django.page_of_8_s", "django.page_of_8_s", "django.failing_export"];
     Users::run_once(&fleet, BOTH_PROXIES, &slow).await?;
     steady.complete_an_operation(&fleet).await?;
-    fleet.records()?.check_healthy()
+    fleet.check(|records| records.check_healthy()).await
 }
 
 #[cfg(feature = "slow")]
@@ -49,17 +49,17 @@ async fn applications_work_while_healthy_through_a_deploy_and_after_their_cloud_
 
     Users::run_once(&fleet, BOTH_PROXIES, &slow_clients).await?;
     steady.complete_an_operation(&fleet).await?;
-    fleet.records()?.check_healthy()?;
+    fleet.check(|records| records.check_healthy()).await?;
 
     let deploy_began = now_ns();
     fleet.deploy_at_home().await?;
     steady.settle_in(&fleet, &[HOME], deploy_began).await?;
-    fleet.records()?.since(deploy_began).check_deploy()?;
+    fleet.check(|records| records.since(deploy_began).check_deploy()).await?;
 
     let lost = now_ns();
     fleet.cut_off_home()?;
     steady.settle_in(&fleet, &STANDBYS, lost).await?;
-    fleet.records()?.since(lost).check_loss()
+    fleet.check(|records| records.since(lost).check_loss()).await
 }
 
 /// The reports raise the mean response time at home, and would be no faster elsewhere.
@@ -74,7 +74,7 @@ async fn users_who_begin_to_repeat_a_slow_report_move_no_traffic() -> Result<()>
     let reporting = Users::repeating(&fleet, proxies, &["django.report_of_2_s"])?;
     reporting.keep_working_for(&fleet, Duration::from_secs(25)).await?;
     quick.complete_an_operation(&fleet).await?;
-    fleet.records()?.check_healthy()
+    fleet.check(|records| records.check_healthy()).await
 }
 
 /// The health checks wait behind the page, so traffic may leave for a while.
@@ -91,7 +91,7 @@ async fn traffic_returns_after_the_only_worker_was_blocked() -> Result<()> {
     let blocked = fleet.records()?.last_of(&EDGE_PROXY.user("django.page_of_3_s"))?.began_ns;
     let returned = quick.settle_in(&fleet, &[HOME], blocked).await?;
     record_time("worker-blocked.returned_ms", Duration::from_nanos(returned - blocked));
-    fleet.records()?.check_detour()
+    fleet.check(|records| records.check_detour()).await
 }
 
 /// Envoy cannot pass this: the hung backend's kernel still answers its keepalives.
@@ -118,7 +118,7 @@ async fn both_proxies_close_silent_streams_of_a_cloud_that_drops_packets() -> Re
 async fn lose_silent_streams(fleet: &Fleet, proxies: &[Proxy], fault: fn(&Fleet) -> Result<()>) -> Result<Duration> {
     let listeners = Users::repeating(fleet, proxies, SILENT_CLIENTS)?;
     listeners.wait_until_served_by(fleet, &[HOME]).await?;
-    fleet.records()?.check_healthy()?;
+    fleet.check(|records| records.check_healthy()).await?;
 
     let lost = now_ns();
     fault(fleet)?;

@@ -89,5 +89,5 @@ pub(super) const EVENTS: Application = Application {
     packages: REAL_APPS,
     server: Server::Uvicorn,
     steady_clients: &["events.short_stream"],
-    slow_clients: &["events.long_stream", "events.stream_with_a_pause", "events.socket_with_a_pause"],
+    slow_clients: &["events.long_stream", "events.stream_with_a_pause", "events.socket_with_pauses"],
 };

@@ -244,10 +244,21 @@ impl Fleet {
         Ok(records)
     }
 
-    /// Deploys every application at once.
+    /// Applies a check to the records so far.
+    pub(super) async fn check(&self, check: impl FnOnce(Records) -> Result<()>) -> Result<()> {
+        let result = check(self.records()?);
+        if result.is_err() {
+            eprintln!("{}", self.describe().await?);
+        }
+        result
+    }
+
+    /// Deploys one application after another. All at once would look like the loss of the cloud.
     pub(super) async fn deploy_at_home(&mut self) -> Result<()> {
-        let at_home = self.backends.iter_mut().filter(|backend| backend.cloud == HOME);
-        try_join_all(at_home.map(|backend| backend.deploy(&self.testbed))).await.map(drop)
+        for backend in self.backends.iter_mut().filter(|backend| backend.cloud == HOME) {
+            backend.deploy(&self.testbed).await?;
+        }
+        Ok(())
     }
 
     /// Stops the backends at home. Their connections stay open, and new ones are still accepted.

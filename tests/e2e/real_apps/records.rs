@@ -137,10 +137,7 @@ impl Records {
     pub(super) fn check_deploy(&self) -> Result<()> {
         self.check_any_phase("deploy")?;
         self.forbid("failed to read", |operation| operation.kind == Kind::Read && operation.failed())?;
-        let mut interrupted = BTreeSet::new();
-        self.forbid("failed after their user's first failure", |operation| {
-            operation.kind == Kind::Write && operation.failed() && !interrupted.insert(&operation.user)
-        })
+        self.check_one_failure_each()
     }
 
     pub(super) fn check_detour(&self) -> Result<()> {
@@ -150,7 +147,16 @@ impl Records {
 
     /// Whatever was under way in the lost cloud may fail.
     pub(super) fn check_loss(&self) -> Result<()> {
-        self.check_any_phase("loss")
+        self.check_any_phase("loss")?;
+        self.check_one_failure_each()
+    }
+
+    /// Sessions are exempt: until the verdict, a new one's requests may reach different standbys.
+    fn check_one_failure_each(&self) -> Result<()> {
+        let mut interrupted = BTreeSet::new();
+        self.forbid("failed after their user's first failure", |operation| {
+            operation.kind != Kind::Session && operation.failed() && !interrupted.insert(&operation.user)
+        })
     }
 
     /// Also prints the counts.

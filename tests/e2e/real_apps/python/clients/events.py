@@ -50,9 +50,9 @@ def stream_with_a_pause(user: User) -> None:
     read_stream(user, 2, 30)
 
 
-def socket_with_a_pause(user: User) -> None:
+def socket_with_pauses(user: User) -> None:
     with user.operation(Kind.SESSION) as operation:
-        expect(list(from_socket(user, operation, 2, 30)), [0, 1])
+        expect(list(from_socket(user, operation, 3, OVER_A_MINUTE / 2)), [0, 1, 2])
 
 
 def silent_stream(user: User) -> None:

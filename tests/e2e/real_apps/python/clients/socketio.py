@@ -30,9 +30,10 @@ def order(user: User, client: socketio.Client) -> None:
         expect(client.call("order", operation, timeout=TIMEOUT), operation)
 
 
-def keep_ordering(user: User, transport: str) -> None:
+def visit(user: User, transport: str) -> None:
+    """Leaves after ten orders. A connection that began in a healthy standby would otherwise rightly stay there."""
     with connected(user, transport) as client:
-        while True:
+        for _ in range(10):
             order(user, client)
             time.sleep(1)
 
@@ -44,11 +45,11 @@ def order_after_idling(user: User, transport: str) -> None:
 
 
 def polling(user: User) -> None:
-    keep_ordering(user, "polling")
+    visit(user, "polling")
 
 
 def websocket(user: User) -> None:
-    keep_ordering(user, "websocket")
+    visit(user, "websocket")
 
 
 def idle_polling(user: User) -> None:
