@@ -62,7 +62,7 @@ pub(crate) fn chain(services: &[&Service], own: &[EnvoyFilter]) -> Vec<HttpFilte
 fn private_connections() -> HttpFilter {
     const SENT: &str = "request.headers['authorization']";
     let schemes = CONNECTION_SCHEMES.join("|");
-    let signs_in = format!(r"'authorization' in request.headers && {SENT}.matches(r'(?i)(^|,)[ \t]*({schemes})')");
+    let signs_in = format!(r"'authorization' in request.headers && {SENT}.matches(r'(?i)(^|,)[ \t]*({schemes})[ \t]')");
     let if_signing_in = |value: &str| format!("%CEL({signs_in} ? {value} : '')%");
     // Envoy's CEL cannot join strings, and it would hash two objects in either order.
     let address_and_space = if_signing_in(r"re.extract(source.address, '(.+)', r'\1 ')");

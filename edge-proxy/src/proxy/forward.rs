@@ -123,7 +123,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         let has_waited = expects_continue || self.whole_body.is_some();
         let mut cluster = if has_waited { self.cluster()? } else { Arc::clone(&admission.cluster) };
         loop {
-            let mut attempt = self.pick(session, cluster)?;
+            let mut attempt = self.pick(cluster)?;
             match self.attempt(session, &mut attempt).await? {
                 Step::Retry => cluster = self.cluster()?,
                 Step::Finished(ending) => return Ok(ending),
@@ -143,10 +143,10 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         })
     }
 
-    fn pick(&mut self, session: &ServerSession, cluster: Arc<Cluster>) -> Result<Attempt, LocalReply> {
+    fn pick(&mut self, cluster: Arc<Cluster>) -> Result<Attempt, LocalReply> {
         let shared = &self.client.shared;
         let is_first_attempt = self.tried.hosts.is_empty();
-        let sticky = if is_first_attempt { self.pick_for_client(session, &cluster) } else { None };
+        let sticky = if is_first_attempt { self.pick_for_client(&cluster) } else { None };
         let picked = match sticky {
             Some(picked) => Ok(picked),
             None => cluster.pick(&self.tried),
@@ -162,9 +162,8 @@ impl<'a, 'r> Forwarding<'a, 'r> {
     }
 
     /// The endpoint at which the client has signed in, or else the one of its session.
-    fn pick_for_client(&mut self, session: &ServerSession, cluster: &Cluster) -> Option<(usize, Arc<Host>)> {
-        // Nothing signs in an HTTP/2 connection, so whoever sends on one may mix the requests of several users.
-        let may_be_signed_in = self.signs_in || !session.is_http2();
+    fn pick_for_client(&mut self, cluster: &Cluster) -> Option<(usize, Arc<Host>)> {
+        let may_be_signed_in = self.signs_in || !self.context.may_mix_users;
         if may_be_signed_in
             && let Some(kept) =
                 self.client.private_connection.take(self.context.client_address, cluster, &self.client.shared)

@@ -76,6 +76,8 @@ struct RequestContext<'a> {
     client_address: IpAddr,
     /// A trusted hop reports something that is no address, so `client_address` is the hop's.
     is_client_unnamed: bool,
+    /// The connection may also carry the requests of other users: it is a gateway's, or uses HTTP/2.
+    may_mix_users: bool,
     /// When the head had been read.
     began: Instant,
     request_headers: AddedHeaders,
@@ -160,6 +162,7 @@ impl Client {
             trusted,
             client_address,
             is_client_unnamed: forwarded_client == ForwardedClient::Unnamed,
+            may_mix_users: trusted || session.is_http2() || private_connection::is_forwarded(session.req_header()),
             began: Instant::now(),
             request_headers: AddedHeaders::default(),
             response_headers: Vec::new(),

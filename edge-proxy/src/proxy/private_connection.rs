@@ -3,7 +3,11 @@
 //! These schemes sign in the connection, so the backend takes every later request on it for the same user. Their
 //! handshake also needs its requests to arrive on one connection. Such a connection therefore never enters a pool, and
 //! ends with the client's own.
+//!
+//! A request without credentials gets it only from a client that is connected directly, over HTTP/1. Any other
+//! connection may mix the requests of several users, so the backend must ask for them again.
 
+use crate::added_headers::FORWARDED_FOR;
 use crate::balance::{Cluster, Host};
 use crate::model::ClusterSpec;
 use crate::pool;
@@ -24,7 +28,13 @@ pub(super) fn signs_in(head: &RequestHeader) -> bool {
 }
 
 fn has_scheme(credentials: &[u8], scheme: &str) -> bool {
-    credentials.get(..scheme.len()).is_some_and(|start| start.eq_ignore_ascii_case(scheme.as_bytes()))
+    let Some((start, rest)) = credentials.split_at_checked(scheme.len()) else { return false };
+    start.eq_ignore_ascii_case(scheme.as_bytes()) && rest.first().is_some_and(u8::is_ascii_whitespace)
+}
+
+/// Whether the request shows that it has passed a gateway, whose connection may carry the requests of many users.
+pub(super) fn is_forwarded(head: &RequestHeader) -> bool {
+    [&FORWARDED_FOR, &header::FORWARDED, &header::VIA].into_iter().any(|name| head.headers.contains_key(name))
 }
 
 /// An unused HTTP/1.1 connection to a backend.

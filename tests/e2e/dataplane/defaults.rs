@@ -34,7 +34,7 @@ async fn ordinary_requests_need_no_setting() -> Result<()> {
             signed_in_connection_stays_private(address, scheme).await.with_context(|| format!("{proxy}: {scheme}"))?;
         }
     }
-    Ok(())
+    direct_client_stays_signed_in(proxies.edge.listener).await
 }
 
 async fn websockets_outlast_their_route(proxy: SocketAddr) -> Result<()> {
@@ -64,6 +64,10 @@ async fn signed_in_connection_stays_private(proxy: SocketAddr, scheme: &str) -> 
     let second_step = gateway.send(&from("192.0.2.1", &credentials)).await?.field("connection");
     ensure!(signed_in != "-" && signed_in == second_step, "the handshake used {signed_in} and {second_step}");
     let mut others = BTreeSet::new();
+    // Two users may share one address.
+    for header in ["accept: */*", &format!("authorization: {scheme}x")] {
+        others.insert(gateway.send(&from("192.0.2.1", header)).await?.field("connection"));
+    }
     for header in ["accept: */*", &credentials] {
         // Envoy has a pool for each of its threads.
         for _ in 0..16 {
@@ -83,4 +87,19 @@ async fn signed_in_connection_stays_private(proxy: SocketAddr, scheme: &str) -> 
     }
     ensure!(shared.len() < 8, "other clients no longer share connections");
     Ok(())
+}
+
+/// This listener trusts no hop, so only a request's headers show a gateway.
+async fn direct_client_stays_signed_in(edge: SocketAddr) -> Result<()> {
+    let with = |header: &str| get("/", &format!("host: shop.test\n{header}"));
+    let mut client = Connection::open(edge).await?;
+    // The backend's connection is closed after 1.5 s without use, which a busy machine can take.
+    for _ in 0..20 {
+        let signed_in = client.send(&with("authorization: NTLM TlRMTVNTUAAB")).await?.field("connection");
+        ensure!(client.send(&with("via: 1.1 gateway")).await?.field("connection") != signed_in);
+        if client.send(&with("accept: */*")).await?.field("connection") == signed_in {
+            return Ok(());
+        }
+    }
+    anyhow::bail!("the client must sign in again for each request")
 }
