@@ -5,7 +5,7 @@ use crate::access_log::{Destination, Entry};
 use crate::balance::{Outcome, PickError, TriedUpstreams};
 use crate::model::{ServiceListener, TcpSettings};
 use crate::proxy::attempt::{Admission, Attempt};
-use crate::proxy::pipe::Pipe;
+use crate::proxy::pipe::{Pipe, PipeKind};
 use crate::shared::Shared;
 use crate::transport::Transport;
 use crate::upstream::open_transport;
@@ -28,7 +28,7 @@ pub(crate) async fn serve(
     let entry = Entry { destination: destination.as_ref(), ..entry };
     match opened {
         Ok(Session { backend, attempt, _admission }) => {
-            let pipe = Pipe { shared, attempt: &attempt, idle_timeout: tcp.idle_timeout, allows_half_close: true };
+            let pipe = Pipe { shared, attempt: &attempt, idle_timeout: tcp.idle_timeout, kind: PipeKind::Tcp };
             pipe.run(client.into(), backend.into(), entry).await;
         }
         Err(reason) => Entry { reason: Some(reason), ..entry }.write(&shared.access_logs),

@@ -27,7 +27,7 @@ pub(super) enum Blame {
 impl Blame {
     /// `silence` is how long the backend had sent nothing. `silence_max` is `None` if it may pause for any time.
     pub(super) fn of(stop: Stop, silence: Duration, silence_max: Option<Duration>) -> Self {
-        if matches!(stop, Stop::Backend(Failure::Connect | Failure::Reset)) {
+        if matches!(stop, Stop::EndpointDown | Stop::Backend(Failure::Connect | Failure::Reset)) {
             return Self::Backend;
         }
         match silence_max {

@@ -9,7 +9,7 @@ use super::blame::{self, Blame};
 use super::{headers, http1_write, record};
 use crate::added_headers::AddedHeaders;
 use crate::model::Forward;
-use crate::retry::Failure;
+use crate::retry::{self, Failure};
 use crate::shared::Shared;
 use crate::upstream::{self, Progress, Upstream};
 use bytes::Bytes;
@@ -318,7 +318,7 @@ impl<'a> Exchange<'a> {
         self.next_backend_check = now + BACKEND_CHECK_INTERVAL;
         if !self.attempt.is_permitted(self.shared) {
             Err(Stop::Forbidden)
-        } else if self.responding && self.attempt.is_dead(self.shared, now - waiting_since) {
+        } else if self.may_be_reopened() && self.attempt.is_dead(self.shared, now - waiting_since) {
             Err(Stop::EndpointDown)
         } else if has_passed(self.deadline) {
             Err(Stop::Deadline)
@@ -329,6 +329,12 @@ impl<'a> Exchange<'a> {
         } else {
             Ok(())
         }
+    }
+
+    /// Whether the response has begun, and its client can ask for it again. Some backends send the headers of a write,
+    /// such as a git push, before they have done it. Cutting that would report a failure for a write that lands.
+    fn may_be_reopened(&self) -> bool {
+        self.responding && (self.may_pause || retry::is_safe(&self.session.req_header().method))
     }
 
     /// How long the backend may read nothing. The other timers start only once the request is fully sent.

@@ -98,7 +98,7 @@ pub(super) fn prepare_request(
     let head = session.req_header_mut();
     let is_websocket = offers_websocket(head);
     if is_websocket && (!route.websocket || has_body) {
-        return Err(LocalReply::refusal(403, "upgrade", "a WebSocket starts with a GET that has no body"));
+        return Err(LocalReply::refusal(403, "upgrade", "this request may not open a WebSocket"));
     }
     let expects_continue =
         has_body && head.version != Version::HTTP_10 && lists(&head.headers, &header::EXPECT, "100-continue");

@@ -21,8 +21,15 @@ pub(crate) struct Pipe<'a> {
     pub(crate) shared: &'a Shared,
     pub(crate) attempt: &'a Attempt,
     pub(crate) idle_timeout: Option<Duration>,
-    /// Whether one direction stays open after the other has ended.
-    pub(crate) allows_half_close: bool,
+    pub(crate) kind: PipeKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PipeKind {
+    /// One direction stays open after the other has ended. A verdict does not end it, because it may be a database's
+    /// session with a write under way.
+    Tcp,
+    WebSocket,
 }
 
 /// The client's or the backend's connection.
@@ -89,7 +96,7 @@ impl Pipe<'_> {
 
     /// Each side records its own errors.
     async fn transfer(&self, client: &mut Side<'_>, backend: &mut Side<'_>) {
-        if self.allows_half_close {
+        if self.kind == PipeKind::Tcp {
             let _ = copy_bidirectional(client, backend).await;
             return;
         }
@@ -105,7 +112,7 @@ impl Pipe<'_> {
     async fn must_end(&self, client: &Activity, backend: &Activity) -> &'static str {
         while self.attempt.is_permitted(self.shared) {
             let now_ms = self.shared.now_ms();
-            if self.attempt.is_dead(self.shared, backend.awaited_for(now_ms)) {
+            if self.kind == PipeKind::WebSocket && self.attempt.is_dead(self.shared, backend.awaited_for(now_ms)) {
                 return reason::ENDPOINT_DOWN;
             }
             let idle = client.unread_for(now_ms).min(backend.unread_for(now_ms));

@@ -8,7 +8,7 @@
 //! | A WebSocket is silent for its route's `idleTimeout` | Closes it up to about a second later | Closes it then |
 
 use super::attempt::{Admission, Attempt};
-use super::pipe::{Pipe, PipeEnd};
+use super::pipe::{Pipe, PipeEnd, PipeKind};
 use super::{Client, RequestContext};
 use crate::access_log::{Entry, HttpFields};
 use crate::model::Action;
@@ -50,7 +50,7 @@ impl Tunnel {
         let Some(to_backend) = Transport::from_stream(backend) else { return };
         let client_end = PipeEnd { transport: to_client, early_bytes: client_early };
         let backend_end = PipeEnd { transport: to_backend, early_bytes };
-        let pipe = Pipe { shared: &client.shared, attempt: &attempt, idle_timeout, allows_half_close: false };
+        let pipe = Pipe { shared: &client.shared, attempt: &attempt, idle_timeout, kind: PipeKind::WebSocket };
         pipe.run(client_end, backend_end, entry).await;
     }
 }

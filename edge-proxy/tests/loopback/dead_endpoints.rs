@@ -15,6 +15,7 @@ const EVENTS: &str = "GET /stream/events HTTP/1.1";
 const TICKS: &str = "GET /stream/ticks HTTP/1.1";
 const SOCKET: &str = "GET /stream/socket HTTP/1.1\r\nconnection: upgrade\r\nupgrade: websocket";
 const WRITE: &str = "POST /stream/write HTTP/1.1\r\ncontent-length: 0";
+const PUSH: &str = "POST /stream/push HTTP/1.1\r\ncontent-length: 0";
 
 /// Opens the stream that a request asks for. Only `ticks` sends more, and a write is never answered.
 async fn respond(mut socket: TcpStream, received: Arc<AtomicUsize>) {
@@ -25,6 +26,8 @@ async fn respond(mut socket: TcpStream, received: Arc<AtomicUsize>) {
         "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n"
     } else if request.contains("write") {
         ""
+    } else if request.contains("push") {
+        "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\n\r\n"
     } else {
         "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n"
     };
@@ -81,7 +84,7 @@ async fn only_silent_streams_to_a_dead_endpoint_are_closed() {
     let mut kept = vec![drained.open(&edge, EVENTS).await, drained.open(&edge, SOCKET).await];
     server.set(EU, &xds::assignment(EU, &[aws(10_000, dead.address)], 0));
     server.publish_and_wait().await;
-    kept.extend([dead.open(&edge, TICKS).await, dead.open(&edge, WRITE).await]);
+    kept.extend([dead.open(&edge, TICKS).await, dead.open(&edge, WRITE).await, dead.open(&edge, PUSH).await]);
     let mut events = dead.open(&edge, EVENTS).await;
     let mut socket = dead.open(&edge, SOCKET).await;
 
