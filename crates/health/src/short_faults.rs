@@ -10,8 +10,12 @@ use crate::inputs::Inputs;
 use crate::transition::{PRESUMED_HEALTHY, never_had_quorum};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Detour, EndpointHealth, GroupIx, Health, Mono, PathFailure, PathFrom, RegionIx, ServiceIx, ShortFault,
+    Detour, EndpointHealth, GroupIx, Health, Millis, Mono, PathFailure, PathFrom, RegionIx, ServiceIx, ShortFault,
 };
+
+/// Clients give up on a hung backend after about this long. Proxies report no error for their requests, so a longer fault
+/// is assumed to have failed some.
+const CLIENT_PATIENCE: Millis = Millis(10_000);
 
 /// One service in one region.
 type Site = (ServiceIx, RegionIx);
@@ -125,7 +129,8 @@ fn advance(inputs: &Inputs<'_>, fault: ShortFault, progress: Progress, is_awaite
     if passing_since.unwrap_or(now) >= long_at {
         return None;
     }
-    let fault = ShortFault { passing_since, ..fault };
+    let is_harmless = fault.is_harmless && passing_since.unwrap_or(now) < fault.since + CLIENT_PATIENCE;
+    let fault = ShortFault { passing_since, is_harmless, ..fault };
     let forgotten_at = match fault.ends(rules.up_after) {
         None => long_at,
         Some(_) if progress == Progress::Passing => return Some(fault),

@@ -169,6 +169,18 @@ fn relapses_in_which_requests_fail_grow_the_hold_down() {
 }
 
 #[test]
+fn hangs_that_outlast_clients_grow_the_hold_down_without_errors() {
+    let mut shop = Shop::new(three_clouds());
+    let delays = [(); 3].map(|()| {
+        shop.fault(12_000);
+        let delay = shop.time_to_return().unwrap();
+        shop.run(5_000, &[]);
+        delay
+    });
+    assert_eq!(delays, [6_000, 18_000, 36_000]);
+}
+
+#[test]
 fn relapse_before_the_return_belongs_to_the_same_fault() {
     for (second, expected) in [(16_000, Some(20_000)), (36_000, None)] {
         let mut shop = Shop::new(three_clouds());
