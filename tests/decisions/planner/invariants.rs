@@ -429,7 +429,12 @@ mod mutations {
     }
     #[test]
     fn i9_detects_ignored_safety_pause() {
-        let broken: Planner = |input| with_modified_intents(input, |i| i.automation.safety = AutomationSwitch::On);
+        // Without detours, so that what the linter finds is a safety move and not a return.
+        fn broken(input: &CycleInput) -> CycleOutput {
+            let mut input = input.clone();
+            input.state.detours.clear();
+            with_modified_intents(&input, |i| i.automation.safety = AutomationSwitch::On)
+        }
         assert_detected(broken, &["Unexplained"]);
     }
     #[test]
