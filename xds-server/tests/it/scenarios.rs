@@ -23,7 +23,7 @@ fn two_services() -> tidegate_controller::Candidate {
 kind: Service
 name: wages
 spec:
-  listener: { name: public, address: 0.0.0.0, port: 10000 }
+  listener: { name: public, address: 0.0.0.0, port: 10000, trustedHops: [10.0.9.0/24] }
   domains: [wages.example]
   routes: [{ prefix: /, timeout: 2s, perTryTimeout: 250ms, retries: 3 }]
   healthCheck: { http: { path: /healthz }, interval: 500ms, timeout: 400ms, unhealthyAfter: 2, healthyAfter: 3 }
