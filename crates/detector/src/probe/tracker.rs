@@ -160,7 +160,9 @@ impl TargetTracker {
     /// The limits of the next probe. Its answer gets the check's whole timeout, or more if the target is that far away.
     pub(crate) fn timeouts(&self, check: &HealthCheck, tuning: &Tuning) -> ProbeTimeouts {
         let connect = self.connect_timeout(check, tuning);
-        ProbeTimeouts { connect, answer: connect.max(check.timeout) }
+        // The connect timeout covers all round trips of a probe, and connecting takes the first.
+        let remaining = Millis(connect.0.saturating_sub(self.network_rtt_us / 1000));
+        ProbeTimeouts { connect, answer: remaining.max(check.timeout) }
     }
 
     /// Three times the baseline plus the margin, capped at the check's timeout. It is raised above that cap if needed

@@ -220,7 +220,11 @@ fn distant_target_is_not_marked_failing() {
     world.opens = Box::new(|name| Some(if name == "near" { 1 } else { 210 }));
     world.run(10_000);
     let too_far = world.times_of(|effect| *effect == Effect::Skipped(HEALTH, SkipReason::TooFar));
-    assert_eq!(too_far.len(), 2, "the first probe of each distant target");
+    assert_eq!(
+        too_far.len(),
+        1,
+        "the first probe of the hung target; the other's timeout starts when it has connected"
+    );
     let states = |i: usize| {
         let change = |(at, effect): &(u64, Effect)| match effect {
             Effect::Counted { target, changed: Some(state), .. } if *target == i => Some((*at, *state)),

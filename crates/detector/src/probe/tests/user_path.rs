@@ -104,12 +104,13 @@ fn distant_user_path_is_not_marked_failing() {
     far.check.user_path = Some(user_path_check(2_000, 400));
     let mut world = World::with(list(1, vec![far]));
     world.answer = Box::new(|_| Some((ProbeResult::Ok, 430)));
-    world.user_path = Box::new(|_| Some((ProbeResult::Ok, 440)));
+    // After the connection has opened, the page takes longer than its timeout: a round trip and 200 ms of work.
+    world.user_path = Box::new(|_| Some((ProbeResult::Ok, 620)));
     world.opens = Box::new(|_| Some(210));
     world.run(20_000);
     let emitted = world.take(Some);
     let too_far = |kind| emitted.iter().filter(|(_, e)| *e == Effect::Skipped(kind, SkipReason::TooFar)).count();
-    assert_eq!((too_far(ProbeKind::Health), too_far(ProbeKind::UserPath)), (1, 1), "the first probe of each");
+    assert_eq!((too_far(ProbeKind::Health), too_far(ProbeKind::UserPath)), (0, 1), "only the page's first probe");
     let states = emitted.iter().filter_map(|(_, e)| match e {
         Effect::Counted { changed, .. } => *changed,
         _ => None,
