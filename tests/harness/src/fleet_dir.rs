@@ -285,9 +285,11 @@ fn rules(fleet: &Fleet) -> String {
 fn service(fleet: &Fleet, service: &Service) -> String {
     let limit = |m: Millis| if m.0 == 0 { "none".to_owned() } else { time(m) };
     let route = |route: &tidegate_domain::Route| {
-        let (timeout, per_try) = (limit(route.timeout), limit(route.per_try_timeout));
-        let mut spec =
-            json!({"prefix": route.prefix, "timeout": timeout, "perTryTimeout": per_try, "retries": route.retries});
+        let per_try = limit(route.per_try_timeout);
+        let mut spec = json!({"prefix": route.prefix, "perTryTimeout": per_try, "retries": route.retries});
+        if route.options.response_headers_timeout.is_none() {
+            spec["timeout"] = json!(limit(route.timeout));
+        }
         proxies::set_route_options(&mut spec, &route.options);
         spec
     };
