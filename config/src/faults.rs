@@ -7,8 +7,9 @@
 use crate::Loaded;
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::redirects::{self, Leak};
+use std::collections::BTreeSet;
 use std::fmt;
-use tidegate_domain::{ClassIx, ClassMatch, ClientGroup, Fleet, MoveKind, PolicyMask, Service};
+use tidegate_domain::{ClassIx, ClassMatch, ClientGroup, Fleet, Listener, MoveKind, PolicyMask, Service};
 use tidegate_jwks::KeySet;
 use tidegate_process::terminal::escape;
 
@@ -72,8 +73,35 @@ pub fn faults(fleet: &Fleet, mask: &PolicyMask) -> Vec<Fault> {
     let mut all: Vec<Fault> = redirects::leaks(fleet).iter().filter_map(|leak| leak.fault(fleet)).collect();
     all.extend(fleet.services.iter().filter_map(key_set_fault));
     all.extend(policy_faults(fleet, mask));
-    all.extend(crate::open_listeners(fleet));
+    all.extend(open_listeners(fleet));
     all
+}
+
+/// Whether it trusts every client; see `hops`.
+fn is_open(listener: &Listener) -> bool {
+    !listener.settings.tcp && listener.settings.trusted_hops.is_none()
+}
+
+pub(crate) fn open_services(fleet: &Fleet) -> impl Iterator<Item = &Service> {
+    fleet.services.iter().filter(|service| is_open(&service.listener))
+}
+
+/// One fault for each open listener.
+#[must_use]
+pub fn open_listeners(fleet: &Fleet) -> Vec<Fault> {
+    let names: BTreeSet<&str> = open_services(fleet).map(|service| service.listener.name.as_str()).collect();
+    names.into_iter().map(open_listener_fault).collect()
+}
+
+pub(crate) fn open_listener_fault(listener: &str) -> Fault {
+    Fault {
+        subject: format!("the hops of {listener}"),
+        what: format!(
+            "listener `{listener}` does not state `trustedHops`, so any client can forge forwarding and class headers"
+        ),
+        hint: "list the gateways in front of it in `trustedHops`, or write `trustedHops: []` if there are none"
+            .to_owned(),
+    }
 }
 
 /// An inline key set with which proxies can verify no token.

@@ -12,10 +12,11 @@
 
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity, Sink};
 use crate::document::{Document, documents};
+use crate::faults::{open_listener_fault, open_services};
 use crate::raw::{At, ClassSpec, Doc, ListenerProtocolSpec, Raw, ServiceSpec};
 use crate::{Fault, Loaded, Origin, load_as, load_documents};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{Fleet, Listener, Service};
+use tidegate_domain::{Fleet, Service};
 use tidegate_yaml::Node;
 
 /// A service whose listener got the default.
@@ -28,32 +29,6 @@ pub(crate) struct Defaulted {
 
 /// By the name of the service.
 pub(crate) type DefaultedServices = BTreeMap<String, Defaulted>;
-
-fn is_open(listener: &Listener) -> bool {
-    !listener.settings.tcp && listener.settings.trusted_hops.is_none()
-}
-
-fn open_services(fleet: &Fleet) -> impl Iterator<Item = &Service> {
-    fleet.services.iter().filter(|service| is_open(&service.listener))
-}
-
-/// One fault for each open listener.
-#[must_use]
-pub fn open_listeners(fleet: &Fleet) -> Vec<Fault> {
-    let names: BTreeSet<&str> = open_services(fleet).map(|service| service.listener.name.as_str()).collect();
-    names.into_iter().map(fault).collect()
-}
-
-fn fault(listener: &str) -> Fault {
-    Fault {
-        subject: format!("the hops of {listener}"),
-        what: format!(
-            "listener `{listener}` does not state `trustedHops`, so any client can forge forwarding and class headers"
-        ),
-        hint: "list the gateways in front of it in `trustedHops`, or write `trustedHops: []` if there are none"
-            .to_owned(),
-    }
-}
 
 fn omits_hops(doc: &Doc<ServiceSpec>) -> bool {
     let listener = &doc.spec.listener;
@@ -87,7 +62,7 @@ pub(crate) fn apply_default(raw: &mut Raw, inherited: &BTreeSet<String>, sink: &
         let listener = &mut doc.spec.listener;
         let line = listener.name.line;
         if open.contains(&listener.name.value) {
-            let Fault { what, hint, .. } = fault(&listener.name.value);
+            let Fault { what, hint, .. } = open_listener_fault(&listener.name.value);
             sink.fault(&doc.src, line, "spec.listener.trustedHops", what, &hint);
             continue;
         }
