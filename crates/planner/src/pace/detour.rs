@@ -219,6 +219,7 @@ fn size(cx: &PlanningContext, now: &Ledger, split: usize, detour: &Detour) -> Ne
     let region = detour.region;
     let away: u16 = cx.all_regions().map(|other| surplus(now, split, detour, other)).sum();
     let missing = detour.home_share(region).get().saturating_sub(now.get(split, region)).min(away);
+    let missing = missing.min(provider_allowance(cx, now, split, detour));
     let amount = now.goal_headroom(cx, split, region, missing);
     let movable: u16 = givers(cx, split, region).into_iter().map(|giver| surplus(now, split, detour, giver)).sum();
     if amount == 0 || amount < missing.min(PARTIAL_STEP_MIN) || movable < amount {
@@ -231,6 +232,17 @@ fn size(cx: &PlanningContext, now: &Ledger, split: usize, detour: &Detour) -> Ne
     let placement = cx.backends.placement(cx.backend_of(split));
     let ready = placement.and_then(|placement| cx.pods.ready_in(cx.q.fleet, placement, region)).unwrap_or(0);
     Next::Wait(Blocker { reason: Reason::ReadyPods { region, ready }, until: None })
+}
+
+/// The most that can return without raising the region's provider above its maximum share. The earlier shares may have
+/// exceeded that, if another fault had forced them.
+fn provider_allowance(cx: &PlanningContext, now: &Ledger, split: usize, detour: &Detour) -> u16 {
+    let fleet = cx.q.fleet;
+    let max = fleet.classes[detour.class.at()].provider_share_max.get();
+    let is_sibling = |giver: &RegionIx| fleet.provider_of(*giver) == fleet.provider_of(detour.region);
+    let siblings = givers(cx, split, detour.region).into_iter().filter(is_sibling);
+    let from_siblings: u16 = siblings.map(|giver| surplus(now, split, detour, giver)).sum();
+    from_siblings + max.saturating_sub(now.provider_share(cx, split, detour.region))
 }
 
 /// What the split has in the region beyond its share before the detour.
