@@ -11,7 +11,7 @@ use crate::{ResolvedHosts, endpoints, names};
 use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use tidegate_domain::{Discovered, EndpointIx, Fleet, Health, Name, Plan, PlannerState};
+use tidegate_domain::{Discovered, EndpointIx, Fleet, Health, Name, PathFrom, Plan, PlannerState};
 use tidegate_proto::metadata;
 
 /// The endpoints that fail their health checks at this moment. Names stay valid in a canary's fleet.
@@ -19,12 +19,24 @@ use tidegate_proto::metadata;
 pub struct DownEndpoints(BTreeSet<Name>);
 
 impl DownEndpoints {
-    /// An endpoint that responds again stays Down for a while, but its streams work, so it is left out.
+    /// An endpoint that responds again stays Down for a while, but its streams work, so it is left out. A fleet of two
+    /// clouds has no quorum for a verdict, so a region that a client group cannot reach counts too.
     #[must_use]
     pub fn of(fleet: &Fleet, state: &PlannerState) -> Self {
-        let all = fleet.endpoints.iter().zip(&state.endpoints);
-        let failing = all.filter(|(_, verdict)| verdict.health == Health::Down && verdict.healthy_since.is_none());
-        Self(failing.map(|(endpoint, _)| endpoint.name.clone()).collect())
+        let of_groups = state.paths.iter().filter(|path| matches!(path.from, PathFrom::Group(_)));
+        let failing_paths = of_groups.filter(|path| path.healthy_since.is_none());
+        let unreachable: BTreeSet<_> = failing_paths.map(|path| (path.to, path.service)).collect();
+        let mut names = BTreeSet::new();
+        for (endpoint, verdict) in fleet.endpoints.iter().zip(&state.endpoints) {
+            let is_down = verdict.health == Health::Down && verdict.healthy_since.is_none();
+            // A path without a service has failed for all of them.
+            let is_unreachable = unreachable.contains(&(endpoint.region, None))
+                || unreachable.contains(&(endpoint.region, Some(endpoint.service)));
+            if is_down || is_unreachable {
+                names.insert(endpoint.name.clone());
+            }
+        }
+        Self(names)
     }
 
     pub(crate) fn in_fleet(&self, fleet: &Fleet) -> BTreeSet<EndpointIx> {

@@ -1,12 +1,12 @@
 //! Which hosts an assignment names as down.
 
 use super::field;
-use super::fixture::{AZURE_NL, EDGE_DE, EU, fleet, plan, routed};
+use super::fixture::{AWS_DE, AZURE_NL, EDGE_DE, EU, fleet, plan, routed};
 use crate::{DownEndpoints, Encoder, ResolvedHosts};
 use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
 use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryResponse;
 use prost::Message;
-use tidegate_domain::{EndpointHealth, Health, Mono, Plan, PlannerState};
+use tidegate_domain::{EndpointHealth, Health, Mono, PathFailure, PathFrom, Plan, PlannerState};
 use tidegate_xds::TypeUrl;
 
 const FAILING: EndpointHealth =
@@ -33,4 +33,28 @@ fn host_is_named_while_it_fails_and_gets_no_requests() {
     let responding = EndpointHealth { healthy_since: Some(Mono(2)), ..FAILING };
     let drained = EndpointHealth { health: Health::Healthy, ..FAILING };
     assert_eq!(named(&mut encoder, &plan, [responding, drained]), [""; 0]);
+}
+
+#[test]
+fn unreachable_region_counts_without_a_verdict() {
+    let fleet = fleet();
+    let path = PathFailure {
+        from: PathFrom::Group(EDGE_DE),
+        to: AWS_DE,
+        service: None,
+        since: Mono(1),
+        healthy_since: None,
+        recoveries: 0,
+        failing: 1,
+        near: 1,
+        healthy: 0,
+        elsewhere: 1,
+    };
+    let down = |path| {
+        let endpoints = vec![EndpointHealth::default(); fleet.endpoints.len()];
+        let state = PlannerState { endpoints, paths: vec![path], ..PlannerState::default() };
+        DownEndpoints::of(&fleet, &state).in_fleet(&fleet).len()
+    };
+    assert_eq!(down(path), 2);
+    assert_eq!(down(PathFailure { healthy_since: Some(Mono(2)), ..path }), 0);
 }
