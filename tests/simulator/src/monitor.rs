@@ -342,12 +342,14 @@ impl Monitor {
     /// is tried.
     fn check_quorum(&self, fleet: &Fleet, server: usize, verdict: &Verdict, at: (Mono, Nanos)) -> Result<(), String> {
         let record = &self.servers[server];
-        let (cut_off, (reported, now)) = (record.cut_off.as_slice(), at);
+        let (reported, now) = at;
         let failing = self.requests.failing(now);
         let was_impaired = |process: usize| now < self.unhealthy_until[process];
         let was_disconnected = |vantage: usize| was_impaired(vantage) || was_impaired(fleet.vantages.len() + server);
         let check_at = |reports: &[Option<VantageReport>], now: Mono| {
-            let evidence = Evidence { reports, now, failing: &failing, cut_off };
+            // A later cycle may have cut off a prober whose vote still counted at this moment.
+            let cut_off: Vec<CutOffProber> = record.cut_off.iter().filter(|cut| cut.since <= now).copied().collect();
+            let evidence = Evidence { reports, now, failing: &failing, cut_off: &cut_off };
             check::voters::meets_quorum_after_faults(fleet, verdict, evidence, was_disconnected)
         };
         let stale = |r: &VantageReport| Mono((r.arrived + fleet.rules.report_max_age).0 + 1);
