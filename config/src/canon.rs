@@ -28,7 +28,7 @@ use tidegate_domain::{
 
 /// The first number of the encoding. It is hashed too, so it must not change.
 const VERSION: u64 = 1;
-/// Stands for a route's omitted `timeout`. Stored revisions have the same number for a stated `15s`, so only
+/// Encodes a route's omitted `timeout`. Stored revisions have the same number for a stated `15s`, so only
 /// [`Fleet::has_same_configuration`] tells the two apart.
 const OMITTED_TIMEOUT_MS: u64 = 15_000;
 

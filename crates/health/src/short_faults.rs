@@ -15,7 +15,7 @@ use tidegate_domain::{
 
 /// Clients give up on a hung backend after about this long. Proxies report no error for their requests, so a longer fault
 /// is assumed to have failed some.
-const CLIENT_PATIENCE: Millis = Millis(10_000);
+const CLIENT_TIMEOUT: Millis = Millis(10_000);
 
 /// One service in one region.
 type Site = (ServiceIx, RegionIx);
@@ -129,7 +129,7 @@ fn advance(inputs: &Inputs<'_>, fault: ShortFault, progress: Progress, is_awaite
     if passing_since.unwrap_or(now) >= long_at {
         return None;
     }
-    let is_harmless = fault.is_harmless && passing_since.unwrap_or(now) < fault.since + CLIENT_PATIENCE;
+    let is_harmless = fault.is_harmless && passing_since.unwrap_or(now) < fault.since + CLIENT_TIMEOUT;
     let fault = ShortFault { passing_since, is_harmless, ..fault };
     let forgotten_at = match fault.ends(rules.up_after) {
         None => long_at,

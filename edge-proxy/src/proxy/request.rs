@@ -59,7 +59,7 @@ pub(super) fn normalise(session: &mut ServerSession, settings: &HttpSettings) ->
     }
     let needs_work = path.iter().any(|byte| matches!(byte, b'%' | b'\\' | b'.')) && path.starts_with(b"/");
     if needs_work || authority.is_some() {
-        // An absolute URL may have an empty path, which stands for `/`.
+        // An absolute URL may have an empty path, which means `/`.
         let path = if settings.keeps_paths && !path.is_empty() { path.to_vec() } else { normal_path(path) };
         let target = [&path, query].concat();
         head.set_raw_path(&target).map_err(|_| LocalReply::malformed("the path is malformed"))?;

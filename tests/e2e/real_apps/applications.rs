@@ -24,7 +24,7 @@ pub(super) enum Server {
     },
     Uvicorn,
     Grpcio,
-    /// SeaweedFS's S3 gateway. All clouds share its storage, which stands for a replicated one.
+    /// SeaweedFS's S3 gateway. All clouds share its storage, in place of a replicated one.
     S3Gateway,
 }
 

@@ -14,7 +14,7 @@ pub(super) const REAL_APPS: &str = "real-apps";
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/real_apps/python");
 const RUN_TIMEOUT: Duration = Duration::from_secs(240);
-/// Keeps the proxies, accounts and settings of whoever runs the tests away from the programs.
+/// Keeps the proxies, accounts and settings of the invoking user away from the programs.
 const ISOLATION: [(&str, &str); 7] = [
     ("no_proxy", "*"),
     ("no_grpc_proxy", "0.0.0.0/0"),
