@@ -29,6 +29,9 @@ pub enum Reason {
     Unreachable { failing: u16, near: u16, healthy: u16, elsewhere: u16 },
     /// Of the `edges` that sent the region enough real requests, `affected` see errors. `rate` is the error rate.
     RequestErrors { affected: u32, edges: u32, rate: Bps },
+    /// Of the `edges`, `affected` saw a mean latency of `mean` instead of `baseline`. Only stored decisions have this
+    /// reason, because the mean changes with the mix of requests.
+    Slow { affected: u32, edges: u32, mean: Millis, baseline: Millis },
     /// For `affected` of the `eligible` probers, the health check passes but the user path fails or is slow.
     UserPath { affected: u16, eligible: u16 },
     /// The region has recovered, but must stay healthy for the time `left`.

@@ -47,6 +47,9 @@ pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
         Reason::RequestErrors { affected, edges, rate } => {
             format!("{affected} of {edges} edges see {rate} of their requests fail there")
         }
+        Reason::Slow { affected, edges, mean, baseline } => {
+            format!("{affected} of {edges} edges see {} ms instead of {} ms there", mean.0, baseline.0)
+        }
         Reason::UserPath { affected, eligible } => user_path_message(usize::from(*affected), usize::from(*eligible)),
         Reason::Recovering { left } => format!("is responding again and must stay healthy for {left} more"),
         Reason::Detour { region, left } => format!(

@@ -1,6 +1,6 @@
 //! Encodes the planner's report: reasons, moves and alarms.
 
-use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, required, values};
+use crate::record::codec::{Field, RecordError, Wire, mirror, missing, parse, record, required, values};
 use tidegate_domain::{
     Alarm, ClassIx, CycleReport, Disposition, MilliRps, Millis, Move, Reason, Reasons, RegionReport, ServiceIx,
     SplitReport,
@@ -63,6 +63,10 @@ impl Wire<w::Reason> for Reason {
             Self::RequestErrors { affected, edges, rate } => {
                 Kind::RequestErrors(w::RequestErrors { affected: *affected, edges: *edges, rate_bps: rate.to_wire() })
             }
+            Self::Slow { affected, edges, mean, baseline } => {
+                let slowness = Some(w::Slowness { mean_ms: mean.0, baseline_ms: baseline.0 });
+                Kind::Slow(w::Slow { affected: *affected, edges: *edges, slowness })
+            }
             Self::UserPath { affected, eligible } => {
                 Kind::UserPath(w::UserPathFailure { affected: affected.to_wire(), eligible: eligible.to_wire() })
             }
@@ -119,7 +123,10 @@ impl Wire<w::Reason> for Reason {
             Kind::RequestErrors(w::RequestErrors { affected, edges, rate_bps }) => {
                 Self::RequestErrors { affected, edges, rate: parse("Reason.rate", rate_bps)? }
             }
-            Kind::Slow(_) => return Err(bad("Reason.kind", "a retired reason")),
+            Kind::Slow(w::Slow { affected, edges, slowness }) => {
+                let w::Slowness { mean_ms, baseline_ms } = slowness.ok_or_else(|| missing("Reason.slowness"))?;
+                Self::Slow { affected, edges, mean: Millis(mean_ms), baseline: Millis(baseline_ms) }
+            }
             Kind::UserPath(w::UserPathFailure { affected, eligible }) => Self::UserPath {
                 affected: parse("Reason.affected", affected)?,
                 eligible: parse("Reason.eligible", eligible)?,

@@ -1,6 +1,7 @@
 //! Fields that stored records may have, but that nothing writes or uses any more.
 //!
-//! The decoder refuses a record that it cannot encode to the same bytes. So it first drops these fields.
+//! The decoder refuses a record that it cannot encode to the same bytes. So it first drops these fields. They are only
+//! inputs of rules that no longer exist: what was decided, and why, is never retired.
 
 use prost::Message;
 use std::mem::take;
@@ -16,18 +17,16 @@ pub fn without_retired_fields(bytes: &[u8]) -> Vec<u8> {
 
 /// Clears the retired fields. Returns whether any was set.
 pub(super) fn clear(record: &mut w::Record) -> bool {
-    let (state, view, report) = match &mut record.body {
-        Some(Body::State(state)) => (Some(state), None, None),
-        Some(Body::View(view)) => (None, Some(view), None),
-        Some(Body::Report(report)) => (None, None, Some(report)),
-        Some(Body::CycleInput(input)) => (input.state.as_mut(), input.view.as_mut(), None),
-        Some(Body::InputParts(parts)) => (parts.state.as_mut(), parts.view.as_mut(), None),
-        Some(Body::CycleOutput(output)) => (output.state.as_mut(), None, output.report.as_mut()),
+    let (state, view) = match &mut record.body {
+        Some(Body::State(state)) => (Some(state), None),
+        Some(Body::View(view)) => (None, Some(view)),
+        Some(Body::CycleInput(input)) => (input.state.as_mut(), input.view.as_mut()),
+        Some(Body::InputParts(parts)) => (parts.state.as_mut(), parts.view.as_mut()),
+        Some(Body::CycleOutput(output)) => (output.state.as_mut(), None),
         _ => return false,
     };
     let mut was_set = state.is_some_and(clear_state);
     was_set |= view.is_some_and(clear_view);
-    was_set |= report.is_some_and(clear_report);
     was_set
 }
 
@@ -40,23 +39,6 @@ fn clear_state(state: &mut w::State) -> bool {
     }
     for followed in &mut state.followed_failures {
         was_set |= take(&mut followed.slow);
-    }
-    was_set
-}
-
-/// The reason for such a failure changes in the same way.
-fn clear_report(report: &mut w::Report) -> bool {
-    let mut reasons: Vec<&mut w::Reason> = report.moves.iter_mut().filter_map(|step| step.cause.as_mut()).collect();
-    for split in &mut report.splits {
-        reasons.extend(&mut split.waits);
-        reasons.extend(split.regions.iter_mut().flat_map(|region| &mut region.reasons));
-    }
-    let mut was_set = false;
-    for reason in reasons {
-        if let Some(w::reason::Kind::Slow(w::Slow { affected, edges, .. })) = reason.kind {
-            reason.kind = Some(w::reason::Kind::RequestErrors(w::RequestErrors { affected, edges, rate_bps: 0 }));
-            was_set = true;
-        }
     }
     was_set
 }

@@ -279,6 +279,16 @@ fn user_path_fields_round_trip() {
 }
 
 #[test]
+fn stored_reason_of_the_latency_rule_opens_whole() {
+    let cause = Reason::Slow { affected: 3, edges: 4, mean: Millis(410), baseline: Millis(20) };
+    let step = Move { class: ClassIx(0), group: GroupIx(0), kind: MoveKind::Voluntary, share: Bps::FULL, cause };
+    let report = CycleReport { moves: vec![step], ..CycleReport::default() };
+    let stored = encode_report(&report);
+    assert_eq!(without_retired_fields(&stored), stored);
+    assert_eq!(decode_report(&stored), Ok(report));
+}
+
+#[test]
 fn detour_fields_round_trip() {
     let (service, region) = (ServiceIx(1), RegionIx(2));
     let fault = ShortFault { service, region, since: Mono(3), passing_since: Some(Mono(4)), is_harmless: true };

@@ -558,6 +558,9 @@ impl Draw {
                 elsewhere: self.u16(),
             },
             23 => Reason::ApiImpaired { provider: ProviderIx(self.u16()) },
+            24 => {
+                Reason::Slow { affected: self.u32(), edges: self.u32(), mean: self.millis(), baseline: self.millis() }
+            }
             _ => Reason::Assertion { rule: self.text() },
         }
     }
