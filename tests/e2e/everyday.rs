@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
 use tidegate_e2e::record_time;
-use tidegate_harness::everyday::{self, Episode, Event, EventKind, FleetKind, Proxy, UntimedOutcome};
+use tidegate_harness::everyday::{self, Episode, Event, EventKind, FleetKind, Proxy, Traffic, UntimedOutcome};
 use tidegate_harness::kubernetes;
 
 const RATE: u32 = 15;
@@ -14,7 +14,7 @@ fn event(kind: EventKind, start_s: u64, seconds: u64) -> Event {
 }
 
 fn episode(fleet: FleetKind, events: &[Event]) -> Episode {
-    Episode { seed: 1, fleet, backends: 2, rate: RATE, events: events.to_vec() }
+    Episode { seed: 1, fleet, backends: 2, rate: RATE, traffic: Traffic::Plain, events: events.to_vec() }
 }
 
 /// The result of skipping the test, if this machine cannot run the fleet.
@@ -185,11 +185,13 @@ async fn benchmark_plays_an_episode_through_every_proxy() -> Result<()> {
         return result;
     }
     let dir = tempfile::tempdir()?;
-    let episode = episode(FleetKind::TwoClouds, &[event(EventKind::FailedDependency, 2, 5)]);
+    let traffic = Traffic::Realistic { write_percent: 20 };
+    let episode = Episode { traffic, ..episode(FleetKind::TwoClouds, &[event(EventKind::FailedDependency, 2, 5)]) };
     let outcome = everyday::play(&episode, dir.path()).await?;
     for proxy in [Proxy::Haproxy, Proxy::EdgeProxy, Proxy::Envoy] {
         let side = outcome.side(proxy);
         ensure!((1..side.requests).contains(&side.failed), "some requests must fail, and some succeed: {side:?}");
+        ensure!(side.avoidable < side.failed, "no proxy can avoid a failure of all backends: {side:?}");
     }
     Ok(())
 }

@@ -79,7 +79,7 @@ impl PlayedEpisode {
     fn has_fault(&self, fault: Fault) -> bool {
         Proxy::OF_TIDEGATE.into_iter().any(|proxy| match fault {
             Fault::WorseThanBaseline => self.plays().all(|outcome| outcome.has_fault(proxy, fault)),
-            Fault::NotRecovered | Fault::NeedlessMove | Fault::Forbidden => {
+            Fault::NotRecovered | Fault::NeedlessMove | Fault::Forbidden | Fault::UnseenHarm => {
                 self.plays().any(|outcome| outcome.has_fault(proxy, fault))
             }
         })

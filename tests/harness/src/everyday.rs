@@ -2,7 +2,7 @@
 //!
 //! A seed fixes an [`Episode`]: its fleet, its requests and its events. Each [`Proxy`] plays the episode at the same time
 //! with backends of its own, so that a slow moment of the machine reaches all of them. Tidegate's reports are
-//! read only to learn that a fleet has started, and to compare the causes that it names with the events.
+//! read only to learn that a fleet has started, and to compare them with the events and the clients' records.
 //!
 //! That comparison depends on the machine's speed, so it is left to the benchmark. Tests use [`play_untimed`].
 
@@ -13,14 +13,18 @@ mod clusters;
 pub mod entry;
 mod episode;
 mod events;
+mod floor;
 mod haproxy;
+mod limits;
 mod outcome;
+mod reports;
 mod side;
 mod tidegate;
+mod traffic;
 mod untimed;
 
 pub use causes::Diagnosis;
-pub use episode::{Episode, Event, EventKind, FleetKind, Proxy};
+pub use episode::{Episode, Event, EventKind, FleetKind, Proxy, Traffic};
 pub use outcome::{Fault, Outcome, SideOutcome};
 pub use untimed::{UntimedOutcome, play_untimed};
 
@@ -28,10 +32,10 @@ use crate::network::Interconnect;
 use crate::paths::{Paths, tool};
 use crate::testbed::BaseTestbed;
 use anyhow::{Context, Result};
-use causes::ProblemPoller;
 use clients::Clients;
 use clusters::Clusters;
 use futures::future::try_join_all;
+use reports::{ReportPoller, Reports};
 use side::Side;
 use std::path::Path;
 use std::time::Duration;
@@ -39,6 +43,8 @@ use tokio::time::{Instant, sleep};
 
 /// How long clients keep sending once the time allowed for recovery has passed.
 const FINAL_CHECK: Duration = Duration::from_secs(5);
+/// An episode without events gets this much more time, so that it lasts about as long as the others.
+const HEALTHY_TIME: Duration = Duration::from_secs(40);
 
 /// Whether both Envoy and HAProxy are installed.
 #[must_use]
@@ -57,13 +63,18 @@ pub async fn play(episode: &Episode, dir: &Path) -> Result<Outcome> {
     let clusters = if episode.fleet.has_pods() { Some(Clusters::start(dir).await?) } else { None };
     let starts = Proxy::ALL.map(|proxy| Side::start(&testbed, episode, proxy, clusters.as_ref()));
     let mut sides = try_join_all(starts).await.with_context(|| format!("the logs are in {}", dir.display()))?;
+    let histories = sides.iter().map(|side| clients::send_history(episode, side.address));
+    try_join_all(histories).await.with_context(|| format!("before the episode; the logs are in {}", dir.display()))?;
 
     let began = Instant::now();
     let clients: Vec<Clients> =
         sides.iter().map(|side| Clients::start(episode, side.address, began)).collect::<Result<_>>()?;
-    let pollers: Vec<Option<ProblemPoller>> =
-        sides.iter().map(|side| side.poll_problems(began)).collect::<Result<_>>()?;
+    let pollers: Vec<Option<ReportPoller>> =
+        sides.iter().map(|side| side.poll_reports(began)).collect::<Result<_>>()?;
     let events_ended = try_join_all(sides.iter().map(|side| events::play(side, episode, began))).await?;
+    if episode.events.is_empty() {
+        sleep(HEALTHY_TIME).await;
+    }
     sleep(outcome::RECOVERY_TIME + FINAL_CHECK).await;
     let requests = try_join_all(clients.into_iter().map(Clients::finish)).await?;
 
@@ -72,11 +83,11 @@ pub async fn play(episode: &Episode, dir: &Path) -> Result<Outcome> {
         side.finish().await?;
         let records = outcome::Records { episode, requests: &requests[i], arrivals: &side.application.arrivals() };
         std::fs::write(dir.join(format!("{}-seconds.txt", side.proxy)), records.by_second())?;
-        let mut outcome = records.summarise(side.proxy, events_ended[i]);
-        if let Some(poller) = poller {
-            outcome.diagnoses = poller.finish().await?;
-        }
-        outcomes.push(outcome);
+        let reports = match poller {
+            Some(poller) => poller.finish().await?,
+            None => Reports::default(),
+        };
+        outcomes.push(records.summarise(side.proxy, events_ended[i], &side.floor(began), reports));
     }
     Ok(Outcome { episode: episode.clone(), sides: outcomes })
 }

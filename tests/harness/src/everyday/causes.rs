@@ -1,26 +1,20 @@
-//! Records the causes that Tidegate names during an episode, and compares them with the events that were injected.
+//! Compares the causes that Tidegate names during an episode with the events that were injected.
 //!
 //! The origins of an event follow from its injection alone. Do not add one because Tidegate reports it.
 
 use super::episode::{Episode, Event, EventKind, FleetKind};
-use crate::server_api::ApiClient;
-use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
-use std::time::Duration;
-use tidegate_api::problems::{Origin, Problem, Problems};
-use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout};
-
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+use tidegate_api::problems::{Origin, Problem};
 
 /// A problem that names a cause.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diagnosis {
     /// When it appeared, in seconds since the clients began.
     pub at_s: u64,
+    /// When it was last listed.
+    pub until_s: u64,
     pub origin: Origin,
     pub title: String,
 }
@@ -71,7 +65,13 @@ fn origins(kind: EventKind) -> &'static [Origin] {
         | EventKind::HungBackend
         | EventKind::CrashLoop
         | EventKind::SlowDependency
-        | EventKind::FailedDependency => &[Origin::Application],
+        | EventKind::FailedDependency
+        | EventKind::HiddenErrors
+        | EventKind::BadPod
+        | EventKind::HiddenFailingWrites
+        | EventKind::HiddenHang
+        | EventKind::HiddenHungBackend
+        | EventKind::CutBodies => &[Origin::Application],
         EventKind::Surge => &[Origin::Capacity],
         EventKind::BadConfiguration | EventKind::Drain => &[Origin::OwnChange],
         EventKind::ServerRestart | EventKind::AgentRestart => &[Origin::Blind],
@@ -114,70 +114,49 @@ pub(super) fn is_harmless_alone(kind: EventKind) -> bool {
 }
 
 #[derive(Debug, Default)]
-struct DiagnosisLog {
-    diagnoses: Vec<Diagnosis>,
-    /// The ids and origins of the problems in the last response.
-    current: BTreeSet<(String, Origin)>,
+pub(super) struct DiagnosisLog {
+    pub diagnoses: Vec<Diagnosis>,
+    /// The ids and origins of the problems in the last response, with the indices of their diagnoses.
+    current: BTreeMap<(String, Origin), usize>,
 }
 
 impl DiagnosisLog {
     /// Adds the problems that are new or have a new origin. An absent or unknown origin is neither right nor wrong.
-    fn record(&mut self, at_s: u64, problems: Vec<Problem>) {
+    pub(super) fn record(&mut self, at_s: u64, problems: Vec<Problem>) {
         let previous = std::mem::take(&mut self.current);
         for problem in problems {
             let Some(origin) = problem.origin.filter(|origin| *origin != Origin::Unknown) else { continue };
             let key = (problem.id, origin);
-            if !previous.contains(&key) {
-                self.diagnoses.push(Diagnosis { at_s, origin, title: problem.title });
+            let index = previous.get(&key).copied().unwrap_or(self.diagnoses.len());
+            match self.diagnoses.get_mut(index) {
+                Some(known) => known.until_s = at_s,
+                None => self.diagnoses.push(Diagnosis { at_s, until_s: at_s, origin, title: problem.title }),
             }
-            self.current.insert(key);
+            self.current.insert(key, index);
         }
     }
-}
-
-/// Polls `GET /v1/problems`. Dropping it stops the polling.
-#[derive(Debug)]
-pub(super) struct ProblemPoller {
-    stop: oneshot::Sender<()>,
-    task: JoinHandle<Result<Vec<Diagnosis>>>,
-}
-
-impl ProblemPoller {
-    pub(super) fn start(api: ApiClient, began: Instant) -> Self {
-        let (stop, stopped) = oneshot::channel();
-        Self { stop, task: tokio::spawn(poll(api, began, stopped)) }
-    }
-
-    /// Fails if the server never answered, which would otherwise count as naming no wrong cause.
-    pub(super) async fn finish(self) -> Result<Vec<Diagnosis>> {
-        drop(self.stop);
-        self.task.await?
-    }
-}
-
-async fn poll(api: ApiClient, began: Instant, mut stopped: oneshot::Receiver<()>) -> Result<Vec<Diagnosis>> {
-    let mut log: Option<DiagnosisLog> = None;
-    while timeout(POLL_INTERVAL, &mut stopped).await.is_err() {
-        // An event may have killed the server.
-        if let Ok(response) = api.get::<Problems>("/v1/problems").await {
-            log.get_or_insert_default().record(began.elapsed().as_secs(), response.problems);
-        }
-    }
-    Ok(log.context("the server never answered `GET /v1/problems`")?.diagnoses)
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::episode::Traffic;
     use super::*;
 
     /// The events begin at 10 s and 15 s.
     fn episode(kinds: &[EventKind]) -> Episode {
         let events = kinds.iter().zip([10, 15]).map(|(kind, start_s)| Event { kind: *kind, start_s, seconds: 10 });
-        Episode { seed: 0, fleet: FleetKind::TwoClouds, backends: 2, rate: 5, events: events.collect() }
+        Episode {
+            seed: 0,
+            fleet: FleetKind::TwoClouds,
+            backends: 2,
+            rate: 5,
+            traffic: Traffic::Plain,
+            events: events.collect(),
+        }
     }
 
     fn diagnosis(origin: Origin, at_s: u64) -> Diagnosis {
-        Diagnosis { at_s, origin, title: String::new() }
+        Diagnosis { at_s, until_s: at_s, origin, title: String::new() }
     }
 
     #[test]
@@ -224,9 +203,7 @@ mod tests {
         for (at_s, origin) in (0..).zip(polled) {
             log.record(at_s, vec![Problem { origin, ..Problem::default() }]);
         }
-        assert_eq!(
-            log.diagnoses,
-            [diagnosis(Origin::Cloud, 2), diagnosis(Origin::Network, 4), diagnosis(Origin::Cloud, 5)]
-        );
+        let first = Diagnosis { until_s: 3, ..diagnosis(Origin::Cloud, 2) };
+        assert_eq!(log.diagnoses, [first, diagnosis(Origin::Network, 4), diagnosis(Origin::Cloud, 5)]);
     }
 }

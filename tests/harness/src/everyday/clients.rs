@@ -1,78 +1,37 @@
 //! Sends an episode's requests on schedule, whether or not earlier ones have been answered. Nothing is sent twice.
 
-use super::application::{BROKEN_PATH, READ_PATH, WRITE_PATH};
-use super::episode::{Episode, EventKind};
+use super::application::{DELAY_HEADER, ERROR_HEADER, PAUSE_HEADER};
+use super::episode::Episode;
+use super::traffic::{self, ClientRequest, RequestKind};
 use crate::backend::ID_HEADER;
 use crate::lock;
 use anyhow::Result;
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
-use std::collections::BTreeSet;
+use futures::{StreamExt, TryStreamExt, stream};
+use http::Method;
+use http::header::COOKIE;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// A request that takes longer has failed.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-const SURGE_FACTOR: u32 = 3;
-/// The user of the broken page reloads it this many times at once, and then pauses.
-const RELOADS: usize = 3;
-const RELOAD_PAUSE_S: u64 = 4;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RequestKind {
-    Read,
-    Write,
-    BrokenPage,
-}
-
-#[derive(Debug, Clone)]
-pub(super) struct ClientRequest {
-    pub kind: RequestKind,
-    /// When it was due, since the clients began.
-    pub at: Duration,
-    /// `None` without a complete response.
-    pub status: Option<u16>,
-}
-
-impl ClientRequest {
-    /// The broken page is left out, because no proxy can make it succeed.
-    pub(super) fn has_failed(&self) -> bool {
-        self.kind != RequestKind::BrokenPage && self.status != Some(200)
-    }
-}
-
-/// The requests that have been sent. A request's id is its index.
-#[derive(Debug, Default)]
-struct RequestLog {
-    requests: Vec<ClientRequest>,
-    /// The ids of those that still wait for their response.
-    open: BTreeSet<usize>,
-}
-
-impl RequestLog {
-    fn begin(&mut self, request: ClientRequest) -> usize {
-        let id = self.requests.len();
-        self.requests.push(request);
-        self.open.insert(id);
-        id
-    }
-
-    fn end(&mut self, id: usize, status: Option<u16>) {
-        self.requests[id].status = status;
-        self.open.remove(&id);
-    }
-}
+/// The same for a kind of request whose user expects to wait.
+const SLOW_TIMEOUT: Duration = Duration::from_secs(60);
+const UPLOAD_CHUNKS: u32 = 20;
+/// The requests of the history that are open at once. The smallest fleet serves them without a queue.
+const HISTORY_CONCURRENCY: usize = 2;
 
 /// Dropping it stops the clients.
 #[derive(Debug)]
 pub(super) struct Clients {
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
-    log: Arc<Mutex<RequestLog>>,
+    /// The requests that have been sent. A request's id is its index.
+    log: Arc<Mutex<Vec<ClientRequest>>>,
 }
 
 impl Clients {
@@ -83,85 +42,109 @@ impl Clients {
     pub(super) fn start_with(episode: &Episode, http: reqwest::Client, origin: String, began: Instant) -> Self {
         let (stop, stopped) = oneshot::channel();
         let log = Arc::default();
-        let sender = Sender { http, origin, log: Arc::clone(&log) };
-        Self { stop, task: tokio::spawn(sender.run(episode.clone(), began, stopped)), log }
+        let sender = Sender { http, origin, began, log: Arc::clone(&log) };
+        Self { stop, task: tokio::spawn(sender.run(episode.clone(), stopped)), log }
     }
 
     /// The id that the next request will have.
     pub(super) fn next_id(&self) -> usize {
-        lock(&self.log).requests.len()
+        lock(&self.log).len()
     }
 
     /// The requests before the oldest that is still open, in the order of their ids.
     pub(super) fn finished(&self) -> Vec<ClientRequest> {
-        let log = lock(&self.log);
-        let count = log.open.first().copied().unwrap_or(log.requests.len());
-        log.requests[..count].to_vec()
+        lock(&self.log).iter().take_while(|request| request.ended.is_some()).cloned().collect()
     }
 
-    /// Waits for the open requests, and returns all requests in the order of their ids.
+    /// Waits for the open requests, and returns all requests in the order of their ids. Slow kinds would prolong every
+    /// episode, so they are cancelled and stay open in the result.
     pub(super) async fn finish(self) -> Result<Vec<ClientRequest>> {
         drop(self.stop);
         self.task.await?;
-        Ok(std::mem::take(&mut lock(&self.log).requests))
+        Ok(std::mem::take(&mut lock(&self.log)))
     }
 }
 
-#[derive(Clone)]
+/// Shows a proxy the application's usual requests, which one in production would know. They are not recorded.
+pub(super) async fn send_history(episode: &Episode, proxy: SocketAddr) -> Result<()> {
+    let http = crate::http_client(TIMEOUT)?;
+    let origin = format!("http://{proxy}");
+    let requests: Vec<reqwest::RequestBuilder> =
+        traffic::history(episode).iter().map(|request| build(&http, &origin, request)).collect();
+    let sending = stream::iter(requests).map(fetch).buffer_unordered(HISTORY_CONCURRENCY);
+    let _statuses: Vec<u16> = sending.try_collect().await?;
+    Ok(())
+}
+
 struct Sender {
     http: reqwest::Client,
     origin: String,
-    log: Arc<Mutex<RequestLog>>,
+    began: Instant,
+    log: Arc<Mutex<Vec<ClientRequest>>>,
 }
 
 impl Sender {
-    async fn run(self, episode: Episode, began: Instant, mut stopped: oneshot::Receiver<()>) {
-        let mut rng = StdRng::seed_from_u64(episode.seed);
-        let mut responses = JoinSet::new();
-        for request in (0..).flat_map(|second| schedule(&episode, second, &mut rng)) {
+    async fn run(self, episode: Episode, mut stopped: oneshot::Receiver<()>) {
+        let mut quick = JoinSet::new();
+        let mut slow = JoinSet::new();
+        for (id, request) in traffic::schedule(episode).enumerate() {
             tokio::select! {
-                () = sleep_until(began + request.at) => {}
+                () = sleep_until(self.began + request.at) => {}
                 _ = &mut stopped => break,
             }
-            let kind = request.kind;
-            let id = lock(&self.log).begin(request);
-            let sender = self.clone();
+            let responses = if request.kind.is_slow() { &mut slow } else { &mut quick };
+            let built = build(&self.http, &self.origin, &request).header(ID_HEADER, id);
+            lock(&self.log).push(request);
+            let log = Arc::clone(&self.log);
+            let began = self.began;
             responses.spawn(async move {
-                let status = sender.send(id, kind).await.ok();
-                lock(&sender.log).end(id, status);
+                let status = fetch(built).await.ok();
+                let mut log = lock(&log);
+                log[id].status = status;
+                log[id].ended = Some(began.elapsed());
             });
         }
-        responses.join_all().await;
-    }
-
-    async fn send(&self, id: usize, kind: RequestKind) -> reqwest::Result<u16> {
-        let request = match kind {
-            RequestKind::Read => self.http.get(format!("{}{READ_PATH}", self.origin)),
-            RequestKind::Write => self.http.post(format!("{}{WRITE_PATH}", self.origin)).body("one order"),
-            RequestKind::BrokenPage => self.http.get(format!("{}{BROKEN_PATH}", self.origin)),
-        };
-        let response = request.header(ID_HEADER, id).send().await?;
-        let status = response.status().as_u16();
-        response.bytes().await?;
-        Ok(status)
+        quick.join_all().await;
+        slow.shutdown().await;
     }
 }
 
-/// The requests of one second, at random moments. One in five is a POST.
-fn schedule(episode: &Episode, second: u64, rng: &mut StdRng) -> Vec<ClientRequest> {
-    let start = Duration::from_secs(second);
-    let is_surging = episode.event(EventKind::Surge).is_some_and(|event| event.covers(start));
-    let rate = if is_surging { episode.rate * SURGE_FACTOR } else { episode.rate };
-    let mut requests = Vec::new();
-    for _ in 0..rate {
-        let kind = if rng.random_ratio(1, 5) { RequestKind::Write } else { RequestKind::Read };
-        let at = start + Duration::from_millis(rng.random_range(0..1_000));
-        requests.push(ClientRequest { kind, at, status: None });
+fn build(http: &reqwest::Client, origin: &str, request: &ClientRequest) -> reqwest::RequestBuilder {
+    let method = if request.kind.is_write() { Method::POST } else { Method::GET };
+    let mut built = http.request(method, format!("{origin}{}", request.path));
+    if let Some(user) = request.user {
+        built = built.header(COOKIE, format!("session={user:032x}"));
     }
-    let has_broken_page = episode.event(EventKind::BrokenPage).is_some_and(|event| event.covers(start));
-    if has_broken_page && second.is_multiple_of(RELOAD_PAUSE_S) {
-        requests.extend(vec![ClientRequest { kind: RequestKind::BrokenPage, at: start, status: None }; RELOADS]);
+    if request.kind.is_slow() {
+        built = built.timeout(SLOW_TIMEOUT);
     }
-    requests.sort_by_key(|request| request.at);
-    requests
+    if request.is_error {
+        built = built.header(ERROR_HEADER, "true");
+    }
+    if !request.pause.is_zero() {
+        built = built.header(PAUSE_HEADER, request.pause.as_millis().to_string());
+    }
+    if request.kind == RequestKind::Upload {
+        return built.body(upload(request.duration));
+    }
+    if !request.duration.is_zero() {
+        built = built.header(DELAY_HEADER, request.duration.as_millis().to_string());
+    }
+    if request.kind.is_write() { built.body("one order") } else { built }
+}
+
+fn upload(duration: Duration) -> reqwest::Body {
+    let chunks = stream::iter(0..UPLOAD_CHUNKS).then(move |_| async move {
+        sleep(duration / UPLOAD_CHUNKS).await;
+        Ok::<_, Infallible>(vec![0_u8; 1_024])
+    });
+    reqwest::Body::wrap_stream(chunks)
+}
+
+/// Returns the status of a complete response.
+async fn fetch(request: reqwest::RequestBuilder) -> reqwest::Result<u16> {
+    let response = request.send().await?;
+    let status = response.status().as_u16();
+    response.bytes().await?;
+    Ok(status)
 }

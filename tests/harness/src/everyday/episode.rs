@@ -14,17 +14,52 @@ const RATES: [u32; 5] = [1, 5, 15, 50, 200];
 pub(super) const WARM_UP_S: u64 = 10;
 /// Tidegate drains in three steps, ten seconds apart.
 const DRAIN_S: u64 = 25;
+/// The share of writes in realistic traffic, and the two shares with which they fail behind a passing check.
+const WRITE_PERCENT: u32 = 20;
+const FAILING_WRITE_PERCENTS: [u32; 2] = [4, 25];
+/// Consecutive seeds go through these, each at every rate. So no round lacks a case by chance.
+const THEMES: [Theme; 8] = [
+    Theme::NoFault,
+    Theme::HiddenErrors,
+    Theme::HiddenFailingWrites,
+    Theme::HiddenHang,
+    Theme::CutBodiesOrDeploy,
+    Theme::Mixed,
+    Theme::Mixed,
+    Theme::DnsName,
+];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Theme {
+    NoFault,
+    HiddenErrors,
+    HiddenFailingWrites,
+    HiddenHang,
+    CutBodiesOrDeploy,
+    /// One or two events that are not hidden.
+    Mixed,
+    DnsName,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Traffic {
+    /// One quick page and one quick form, without sessions. Every request succeeds on a healthy fleet.
+    Plain,
+    /// Many users and kinds of request, with slow ones, errors and harmless bursts.
+    Realistic { write_percent: u32 },
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 pub enum Proxy {
     /// The baseline.
+    #[default]
     Haproxy,
     EdgeProxy,
     Envoy,
 }
 
 impl Proxy {
-    pub(super) const ALL: [Self; 3] = [Self::Haproxy, Self::EdgeProxy, Self::Envoy];
+    pub const ALL: [Self; 3] = [Self::Haproxy, Self::EdgeProxy, Self::Envoy];
     pub const OF_TIDEGATE: [Self; 2] = [Self::EdgeProxy, Self::Envoy];
 }
 
@@ -139,6 +174,18 @@ pub enum EventKind {
     SlowDependency,
     /// Requests get 503 in every cloud, but health checks pass. Retries then multiply the load on whatever failed.
     FailedDependency,
+    /// Requests get 500, but health checks pass. So they do in the next five.
+    HiddenErrors,
+    /// The same at one backend.
+    BadPod,
+    /// POSTs get 500.
+    HiddenFailingWrites,
+    /// Requests get no answer.
+    HiddenHang,
+    /// The same at one backend.
+    HiddenHungBackend,
+    /// One backend closes the connection in the middle of each response.
+    CutBodies,
     /// A firewall keeps the edge in use from all backends. This and the rest need a DNS name.
     CutOffEdge,
     /// Its new certificate is for another host.
@@ -166,6 +213,23 @@ impl EventKind {
         Self::FailedDependency,
     ];
 
+    /// Whether requests fail in the preferred cloud alone, while all health checks pass.
+    pub(super) fn is_hidden(self) -> bool {
+        self.is_hidden_error() || matches!(self, Self::HiddenHang | Self::HiddenHungBackend | Self::CutBodies)
+    }
+
+    /// Whether it causes 500s behind a passing health check.
+    #[must_use]
+    pub fn is_hidden_error(self) -> bool {
+        matches!(self, Self::HiddenErrors | Self::BadPod | Self::HiddenFailingWrites)
+    }
+
+    /// Whether backends stop answering, whatever their health checks do.
+    #[must_use]
+    pub fn is_hang(self) -> bool {
+        matches!(self, Self::HiddenHang | Self::HiddenHungBackend | Self::HungCloud | Self::HungBackend)
+    }
+
     fn is_on_way_in(self) -> bool {
         Self::OF_EDGE.contains(&self) || Self::OF_DNS_SERVER.contains(&self) || self == Self::BrokenReserve
     }
@@ -188,6 +252,13 @@ impl EventKind {
             | Self::CrashLoop
             | Self::SlowDependency
             | Self::FailedDependency => 15..=25,
+            // Long enough for 15 s of failures, which in a hang begin only when clients time out.
+            Self::HiddenErrors
+            | Self::BadPod
+            | Self::HiddenFailingWrites
+            | Self::HiddenHang
+            | Self::HiddenHungBackend
+            | Self::CutBodies => 22..=26,
             Self::CutOffEdge
             | Self::WrongCertificate
             | Self::ExpiredCertificate
@@ -239,33 +310,41 @@ pub struct Episode {
     pub backends: u32,
     /// Requests per second.
     pub rate: u32,
+    pub traffic: Traffic,
     pub events: Vec<Event>,
 }
 
 impl Episode {
-    /// Every fourth episode has a DNS name, and a third of the others run on Kubernetes. Two thirds have a pair of events.
+    /// This many consecutive seeds have every theme at every rate.
+    pub const ROUND: u64 = (THEMES.len() * RATES.len()) as u64;
+
+    /// The seed's position in its round fixes the theme and the rate. A third of the fleets without a DNS name run on
+    /// Kubernetes.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
-        if seed % 4 == 3 {
-            return Self::with_dns_name(seed, &mut rng);
-        }
+        let position = (seed % Self::ROUND) as usize;
+        let theme = THEMES[position / RATES.len()];
+        // A theme's two variants alternate from one rate to the next, and from one round to the next.
+        let variant = (position + (seed / Self::ROUND % 2) as usize) % 2;
         let on_pods = choose(&mut rng, &[FleetKind::Kubernetes, FleetKind::KubernetesScaled]);
         let fleet = choose(&mut rng, &[FleetKind::TwoClouds, FleetKind::ThreeClouds, on_pods]);
-        let mut kinds = EventKind::value_variants().to_vec();
-        kinds.retain(|kind| !kind.is_on_way_in());
-        kinds.retain(|kind| fleet.has_pods() || *kind != EventKind::BrokenSideService);
-
-        let kind = choose(&mut rng, &kinds);
-        let first = Event { kind, start_s: WARM_UP_S, seconds: rng.random_range(kind.seconds()) };
-        let mut events = vec![first];
-        if rng.random_ratio(2, 3) {
-            kinds.retain(|other| !other.conflicts_with(first.kind));
-            let kind = choose(&mut rng, &kinds);
-            let start_s = first.start_s + rng.random_range(0..first.seconds);
-            events.push(Event { kind, start_s, seconds: rng.random_range(kind.seconds()) });
-        }
-        Self { seed, fleet, backends: rng.random_range(2..=4), rate: choose(&mut rng, &RATES), events }
+        let deploy = choose(&mut rng, &[EventKind::RollingDeploy, EventKind::BlueGreen, EventKind::ReplacedPod]);
+        let mut alone =
+            |kind: EventKind| vec![Event { kind, start_s: WARM_UP_S, seconds: rng.random_range(kind.seconds()) }];
+        let events = match theme {
+            Theme::NoFault => Vec::new(),
+            Theme::HiddenErrors => alone([EventKind::HiddenErrors, EventKind::BadPod][variant]),
+            Theme::HiddenFailingWrites => alone(EventKind::HiddenFailingWrites),
+            Theme::HiddenHang => alone([EventKind::HiddenHang, EventKind::HiddenHungBackend][variant]),
+            Theme::CutBodiesOrDeploy => alone([EventKind::CutBodies, deploy][variant]),
+            Theme::Mixed => mixed_events(fleet, &mut rng),
+            Theme::DnsName => return Self::with_dns_name(seed, &mut rng),
+        };
+        let write_percent =
+            if theme == Theme::HiddenFailingWrites { FAILING_WRITE_PERCENTS[variant] } else { WRITE_PERCENT };
+        let traffic = Traffic::Realistic { write_percent };
+        Self { seed, fleet, backends: rng.random_range(2..=4), rate: RATES[position % RATES.len()], traffic, events }
     }
 
     /// Each request has a TLS handshake, so the rates are lower. The first event meets a cached answer of any age.
@@ -283,18 +362,49 @@ impl Episode {
             let start_s = first.start_s + rng.random_range(0..first.seconds);
             events.push(Event { kind, start_s, seconds: rng.random_range(kind.seconds()) });
         }
-        Self { seed, fleet: FleetKind::DnsName, backends: 2, rate: choose(rng, &RATES[..3]), events }
+        let traffic = Traffic::Realistic { write_percent: WRITE_PERCENT };
+        Self { seed, fleet: FleetKind::DnsName, backends: 2, rate: choose(rng, &RATES[..3]), traffic, events }
     }
 
     /// The episode that measures how far retries multiply the load on failing backends.
     pub fn for_amplification() -> Self {
         let event = Event { kind: EventKind::FailedDependency, start_s: WARM_UP_S, seconds: 30 };
-        Self { seed: 0, fleet: FleetKind::TwoClouds, backends: 2, rate: 10, events: vec![event] }
+        Self {
+            seed: 0,
+            fleet: FleetKind::TwoClouds,
+            backends: 2,
+            rate: 10,
+            traffic: Traffic::Plain,
+            events: vec![event],
+        }
+    }
+
+    /// Whether it has events, and all are of such a kind.
+    pub fn has_only(&self, is_wanted: fn(EventKind) -> bool) -> bool {
+        !self.events.is_empty() && self.events.iter().all(|event| is_wanted(event.kind))
     }
 
     pub fn event(&self, kind: EventKind) -> Option<&Event> {
         self.events.iter().find(|event| event.kind == kind)
     }
+}
+
+/// Two thirds are pairs that overlap.
+fn mixed_events(fleet: FleetKind, rng: &mut StdRng) -> Vec<Event> {
+    let mut kinds = EventKind::value_variants().to_vec();
+    kinds.retain(|kind| !kind.is_on_way_in() && !kind.is_hidden());
+    kinds.retain(|kind| fleet.has_pods() || *kind != EventKind::BrokenSideService);
+
+    let kind = choose(rng, &kinds);
+    let first = Event { kind, start_s: WARM_UP_S, seconds: rng.random_range(kind.seconds()) };
+    let mut events = vec![first];
+    if rng.random_ratio(2, 3) {
+        kinds.retain(|other| !other.conflicts_with(first.kind));
+        let kind = choose(rng, &kinds);
+        let start_s = first.start_s + rng.random_range(0..first.seconds);
+        events.push(Event { kind, start_s, seconds: rng.random_range(kind.seconds()) });
+    }
+    events
 }
 
 fn choose<T: Copy>(rng: &mut StdRng, options: &[T]) -> T {
@@ -326,6 +436,9 @@ impl fmt::Display for EventKind {
 impl fmt::Display for Episode {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "seed {}: {}, {} backends each, {} requests/s", self.seed, self.fleet, self.backends, self.rate)?;
+        if let Traffic::Realistic { write_percent } = self.traffic {
+            write!(out, ", {write_percent}% writes")?;
+        }
         for Event { kind, start_s, seconds } in &self.events {
             write!(out, "; {kind} at {start_s} s for {seconds} s")?;
         }
@@ -338,19 +451,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_is_drawn_alone_and_in_overlapping_pairs() {
-        let episodes: Vec<Episode> = (0..2_000).map(Episode::draw).collect();
+    fn every_kind_is_drawn_alone_and_unless_hidden_in_overlapping_pairs() {
+        let episodes: Vec<Episode> = (0..6_000).map(Episode::draw).collect();
         for kind in EventKind::value_variants() {
-            for count in [1, 2] {
-                assert!(
-                    episodes.iter().any(|episode| episode.events.len() == count && episode.event(*kind).is_some()),
-                    "{kind}"
-                );
-            }
+            let is_drawn =
+                |count| episodes.iter().any(|episode| episode.events.len() == count && episode.event(*kind).is_some());
+            assert!(is_drawn(1), "{kind}");
+            assert_eq!(is_drawn(2), !kind.is_hidden(), "{kind}");
         }
         for episode in &episodes {
             assert_eq!(*episode, Episode::draw(episode.seed));
             assert!(episode.events.iter().all(|event| episode.events[0].covers(Duration::from_secs(event.start_s))));
+        }
+    }
+
+    #[test]
+    fn two_rounds_have_no_fault_and_each_hidden_one_at_every_rate() {
+        let episodes: Vec<Episode> = (0..2 * Episode::ROUND).map(Episode::draw).collect();
+        for rate in RATES {
+            let at_rate = || episodes.iter().filter(|episode| episode.rate == rate);
+            assert!(at_rate().any(|episode| episode.events.is_empty()));
+            for kind in EventKind::value_variants().iter().filter(|kind| kind.is_hidden()) {
+                assert!(at_rate().any(|episode| episode.event(*kind).is_some()), "{kind} at {rate}");
+            }
+            for write_percent in FAILING_WRITE_PERCENTS {
+                assert!(at_rate().any(|episode| episode.traffic == Traffic::Realistic { write_percent }));
+            }
         }
     }
 }

@@ -52,6 +52,9 @@ pub(super) async fn play_event(side: &Side<'_>, event: &Event, end: impl Future<
             side.namespace.as_ref().context("only pods have side services")?.break_ads().await?
         }
         EventKind::HungBackend => inject(Scope::Backend(first_backend(side)?.address), &[Symptom::Hangs]),
+        EventKind::HiddenHungBackend => inject(Scope::Backend(first_backend(side)?.address), &[Symptom::HangsRequests]),
+        EventKind::BadPod => inject(Scope::Backend(first_backend(side)?.address), &[Symptom::ReturnsErrors]),
+        EventKind::CutBodies => inject(Scope::Backend(first_backend(side)?.address), &[Symptom::CutsBodies]),
         EventKind::CrashLoop => crash_loop(&side.application, first_backend(side)?, Instant::now() + duration).await,
         EventKind::StalledProxy => side.stall_proxy(duration).await?,
         EventKind::BadConfiguration => misconfigure(side, duration).await?,
@@ -90,6 +93,9 @@ pub(super) fn inject_symptoms(application: &Application, kind: EventKind) -> Vec
         EventKind::WrongHealthCheck => inject(Scope::Everywhere, &[Symptom::FailsHealthCheck(StatusCode::NOT_FOUND)]),
         EventKind::SlowDependency => inject(Scope::Everywhere, &[Symptom::Slow]),
         EventKind::FailedDependency => inject(Scope::Everywhere, &[Symptom::FailsRequests]),
+        EventKind::HiddenErrors => inject(PREFERRED, &[Symptom::ReturnsErrors]),
+        EventKind::HiddenFailingWrites => inject(PREFERRED, &[Symptom::FailsWrites]),
+        EventKind::HiddenHang => inject(PREFERRED, &[Symptom::HangsRequests]),
         _ => Vec::new(),
     }
 }

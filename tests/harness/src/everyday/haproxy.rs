@@ -2,6 +2,7 @@
 
 use super::application::Backend;
 use super::episode::Cloud;
+use super::limits::Limits;
 use crate::paths::{Paths, tool};
 use crate::process::ProcessSpec;
 use anyhow::{Context, Result, ensure};
@@ -30,16 +31,17 @@ pub(super) struct Settings {
 pub(super) struct Haproxy {
     admin: SocketAddr,
     is_one_cluster: bool,
+    limits: Limits,
     settings: Mutex<Settings>,
 }
 
 impl Haproxy {
-    pub(super) fn new(is_one_cluster: bool) -> Result<Self> {
-        Ok(Self::at(crate::ports::reserve(Ipv4Addr::LOCALHOST.into())?, is_one_cluster))
+    pub(super) fn new(is_one_cluster: bool, limits: Limits) -> Result<Self> {
+        Ok(Self::at(crate::ports::reserve(Ipv4Addr::LOCALHOST.into())?, is_one_cluster, limits))
     }
 
-    pub(super) fn at(admin: SocketAddr, is_one_cluster: bool) -> Self {
-        Self { admin, is_one_cluster, settings: Mutex::default() }
+    pub(super) fn at(admin: SocketAddr, is_one_cluster: bool, limits: Limits) -> Self {
+        Self { admin, is_one_cluster, limits, settings: Mutex::default() }
     }
 
     pub(super) fn process(&self, paths: &Paths, listener: SocketAddr) -> Result<ProcessSpec> {
@@ -49,6 +51,9 @@ impl Haproxy {
         let mut spec = paths.process("proxy", "", program, vec!["-f".to_owned(), file.display().to_string()]);
         spec.env.push(("ADMIN".to_owned(), self.admin.to_string()));
         spec.env.push(("LISTENER".to_owned(), listener.to_string()));
+        spec.env.push(("ERROR_LIMIT".to_owned(), self.limits.errors.to_string()));
+        spec.env.push(("OPEN_LIMIT".to_owned(), self.limits.open.to_string()));
+        spec.env.push(("BACKENDS".to_owned(), self.limits.backends.to_string()));
         if self.is_one_cluster {
             spec.env.push(("ONE_CLUSTER".to_owned(), "1".to_owned()));
         }
@@ -75,6 +80,14 @@ impl Haproxy {
         Ok(())
     }
 
+    /// Replaces the certificate that was loaded from `file`. A restart would break the slow requests that are open.
+    pub(super) async fn replace_certificate(&self, file: &str, pem: &str) -> Result<()> {
+        let mut answer = self.send(&format!("set ssl cert {file} <<\n{}\n\n", pem.trim_end())).await?;
+        answer += &self.send(&format!("commit ssl cert {file}\n")).await?;
+        ensure!(answer.contains("Success!"), "HAProxy refused the certificate: {answer}");
+        Ok(())
+    }
+
     fn commands(&self, settings: &Settings) -> Vec<String> {
         let mut commands = vec![
             "experimental-mode on".to_owned(),
@@ -86,11 +99,10 @@ impl Haproxy {
         // Servers are enabled before others are disabled, and the preferred cloud comes first. Otherwise a request in
         // between could move the application.
         let mut removals = Vec::new();
-        for (backend, slot) in settings.slots.iter().filter(|(backend, _)| backend.cloud != Cloud::Forbidden) {
-            let section = if self.is_one_cluster && backend.cloud == Cloud::Standby { "moved" } else { "main" };
+        for (backend, slot) in &settings.slots {
             let is_drained = settings.is_drained && backend.cloud == Cloud::Preferred;
-            for suffix in ["", "-unchecked"] {
-                let server = format!("set server {section}{suffix}/{}{slot}", backend.cloud.provider());
+            for section in self.sections(backend.cloud) {
+                let server = format!("set server {section}/{}{slot}", backend.cloud.provider());
                 if is_drained || !settings.backends.contains(backend) {
                     removals.push(format!("{server} state maint"));
                 } else {
@@ -101,6 +113,16 @@ impl Haproxy {
         }
         commands.extend(removals);
         commands
+    }
+
+    /// The `backend` sections that use the cloud's servers.
+    fn sections(&self, cloud: Cloud) -> &'static [&'static str] {
+        match cloud {
+            Cloud::Preferred => &["main", "main-unchecked"],
+            Cloud::Standby if self.is_one_cluster => &["standby", "standby-unchecked"],
+            Cloud::Standby => &["main", "main-unchecked", "standby"],
+            Cloud::Forbidden => &[],
+        }
     }
 
     async fn send(&self, commands: &str) -> Result<String> {

@@ -1,10 +1,12 @@
 //! One proxy with its own backends and, unless it is the baseline, its own Tidegate.
 
 use super::application::{Application, Backend};
-use super::causes::ProblemPoller;
 use super::clusters::{Clusters, Namespace};
 use super::episode::{Cloud, Episode, Proxy};
+use super::floor::Floor;
 use super::haproxy::Haproxy;
+use super::limits::Limits;
+use super::reports::ReportPoller;
 use super::tidegate::{Component, Tidegate};
 use crate::paths::Paths;
 use crate::ports::free_address;
@@ -15,6 +17,7 @@ use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -34,6 +37,8 @@ pub(super) struct Side<'a> {
     pub namespace: Option<Namespace<'a>>,
     pub balancer: Balancer,
     processes: Mutex<BTreeMap<Component, Process>>,
+    /// From each kill of the proxy until its next start.
+    proxy_outages: Mutex<Vec<Range<Instant>>>,
     testbed: &'a BaseTestbed,
 }
 
@@ -47,7 +52,9 @@ impl<'a> Side<'a> {
     ) -> Result<Self> {
         let dir = testbed.paths.file(&proxy.to_string());
         let balancer = match proxy {
-            Proxy::Haproxy => Balancer::Haproxy(Arc::new(Haproxy::new(episode.fleet.has_pods())?)),
+            Proxy::Haproxy => {
+                Balancer::Haproxy(Arc::new(Haproxy::new(episode.fleet.has_pods(), Limits::for_episode(episode))?))
+            }
             Proxy::EdgeProxy | Proxy::Envoy => {
                 Balancer::Tidegate(Box::new(Tidegate::new(Paths::create(dir)?, episode.fleet)?))
             }
@@ -59,6 +66,7 @@ impl<'a> Side<'a> {
             namespace: None,
             balancer,
             processes: Mutex::default(),
+            proxy_outages: Mutex::default(),
             testbed,
         };
         if let Some(clusters) = clusters {
@@ -108,12 +116,16 @@ impl<'a> Side<'a> {
         serving.await
     }
 
-    /// Returns `None` for the baseline, which reports no problems.
-    pub(super) fn poll_problems(&self, began: Instant) -> Result<Option<ProblemPoller>> {
+    /// Returns `None` for the baseline, which reports nothing.
+    pub(super) fn poll_reports(&self, began: Instant) -> Result<Option<ReportPoller>> {
         match &self.balancer {
             Balancer::Haproxy(_) => Ok(None),
-            Balancer::Tidegate(tidegate) => Ok(Some(ProblemPoller::start(tidegate.api()?, began))),
+            Balancer::Tidegate(tidegate) => Ok(Some(ReportPoller::start(tidegate.api()?, began))),
         }
+    }
+
+    pub(super) fn floor(&self, began: Instant) -> Floor {
+        Floor::new(began, &self.application.conditions(), &lock(&self.proxy_outages))
     }
 
     fn spawn(&self, component: Component, spec: &ProcessSpec) -> Result<()> {
@@ -139,6 +151,7 @@ impl<'a> Side<'a> {
         components: &[Component],
         downtime: impl Future<Output = Result<()>>,
     ) -> Result<()> {
+        let killed_at = Instant::now();
         let mut killed = Vec::new();
         for component in components {
             if let Some(process) = lock(&self.processes).remove(component) {
@@ -148,6 +161,9 @@ impl<'a> Side<'a> {
         downtime.await?;
         for (component, spec) in &killed {
             self.spawn(*component, spec)?;
+        }
+        if components.contains(&Component::Proxy) {
+            lock(&self.proxy_outages).push(killed_at..Instant::now());
         }
         match &self.balancer {
             Balancer::Haproxy(haproxy) if !killed.is_empty() => haproxy.update(|_| ()).await,

@@ -5,11 +5,12 @@
 
 use super::application::Arrival;
 use super::causes::{Diagnosis, is_harmless_alone};
-use super::clients::{ClientRequest, Clients};
+use super::clients::Clients;
 use super::clusters::Clusters;
 use super::episode::{Episode, Event, EventKind, Proxy};
 use super::outcome::{RECOVERY_TIME, Records, SideOutcome};
 use super::side::{Balancer, Side};
+use super::traffic::ClientRequest;
 use super::{FINAL_CHECK, events};
 use crate::network::Interconnect;
 use crate::paths::Paths;
@@ -58,7 +59,7 @@ pub async fn play_untimed(episode: &Episode, dir: &Path) -> Result<Vec<UntimedOu
 async fn play_side(side: &mut Side<'_>, episode: &Episode, dir: &Path) -> Result<UntimedOutcome> {
     let began = Instant::now();
     let clients = Clients::start(episode, side.address, began)?;
-    let poller = side.poll_problems(began)?.context("the baseline plays no untimed episode")?;
+    let poller = side.poll_reports(began)?.context("the baseline plays no untimed episode")?;
     let played = Player { side, episode, clients: &clients, began }.play().await;
 
     // The logs matter most if the episode failed.
@@ -69,7 +70,8 @@ async fn play_side(side: &mut Side<'_>, episode: &Episode, dir: &Path) -> Result
     std::fs::write(dir.join(format!("{}-seconds.txt", side.proxy)), records.by_second())?;
     let PlayedEvents { harmed, ended } = played.with_context(|| format!("with {}", side.proxy))?;
 
-    let diagnoses = poller.finish().await?;
+    let side = records.summarise(side.proxy, ended, &side.floor(began), poller.finish().await?);
+    let diagnoses = &side.diagnoses;
     Ok(UntimedOutcome {
         failed_without_cause: count_failed_outside(&requests, &harmed),
         refused: count_refused(&requests, &arrivals),
@@ -77,7 +79,7 @@ async fn play_side(side: &mut Side<'_>, episode: &Episode, dir: &Path) -> Result
         failing_time: failing_time(&requests),
         is_cause_named: diagnoses.iter().any(|diagnosis| diagnosis.explains(episode)),
         wrong_causes: diagnoses.iter().filter(|diagnosis| diagnosis.is_wrong(episode)).cloned().collect(),
-        side: SideOutcome { diagnoses, ..records.summarise(side.proxy, ended) },
+        side,
     })
 }
 
@@ -167,15 +169,14 @@ fn failing_time(requests: &[ClientRequest]) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use super::super::clients::RequestKind;
     use super::super::episode::Cloud;
+    use super::super::traffic::RequestKind;
     use super::*;
 
     #[test]
     fn failures_are_counted_by_their_event_and_by_whether_a_backend_saw_them() {
         let statuses = [Some(200), Some(503), Some(503), None, Some(503), Some(200)];
-        let request =
-            |(second, status)| ClientRequest { kind: RequestKind::Read, at: Duration::from_secs(second), status };
+        let request = |(second, status)| ClientRequest::answered(RequestKind::Page, second, status);
         let requests: Vec<ClientRequest> = (0..).zip(statuses).map(request).collect();
         let arrivals = [0, 1, 4, 5].map(|request| Arrival { request, cloud: Cloud::Preferred });
         assert_eq!(count_failed_outside(&requests, &[0..2, 3..4]), 2);

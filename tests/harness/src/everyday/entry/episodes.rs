@@ -4,9 +4,11 @@ use super::configuration::{EntryOptions, Setup, group, name_servers};
 use super::faults::{Edge, EntryFault};
 use super::fleet::{EntryFleet, TIMEOUT};
 use crate::everyday::application::{Scope, Symptom};
-use crate::everyday::causes::ProblemPoller;
 use crate::everyday::episode::{Cloud, Episode, Event, EventKind, Proxy};
+use crate::everyday::floor::Floor;
+use crate::everyday::limits::Limits;
 use crate::everyday::outcome::{Outcome, RECOVERY_TIME, Records, SideOutcome};
+use crate::everyday::reports::{ReportPoller, Reports};
 use crate::everyday::{FINAL_CHECK, events};
 use crate::until;
 use anyhow::{Context, Result, ensure};
@@ -15,9 +17,13 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
+/// It sends no history. Tidegate compares the traffic after a move with the minute before, and would miss those users.
 pub(in crate::everyday) async fn play(episode: &Episode, dir: &Path) -> Result<Outcome> {
+    let limits = Limits::for_episode(episode);
     let start = async |proxy: Proxy| {
-        let fleet = EntryFleet::start(EntryOptions::new(proxy, Setup::Plain), &dir.join(proxy.to_string())).await?;
+        let mut fleet = EntryFleet::prepare(EntryOptions::new(proxy, Setup::Plain), &dir.join(proxy.to_string()))?;
+        fleet.baseline_limits = Some(limits);
+        fleet.launch().await?;
         fleet.explain(fleet.await_users_at(Edge::InUse).await).await?;
         anyhow::Ok(fleet)
     };
@@ -46,7 +52,7 @@ async fn align_caches(fleets: &[EntryFleet]) -> Result<()> {
 async fn play_side(fleet: &EntryFleet, episode: &Episode, began: Instant, dir: &Path) -> Result<SideOutcome> {
     let proxy = fleet.options.proxy;
     let clients = fleet.clients(episode, began)?;
-    let poller = if proxy == Proxy::Haproxy { None } else { Some(ProblemPoller::start(fleet.api()?, began)) };
+    let poller = if proxy == Proxy::Haproxy { None } else { Some(ReportPoller::start(fleet.api()?, began)) };
     let each = episode.events.iter().map(async |event| {
         sleep_until(began + Duration::from_secs(event.start_s)).await;
         play_event(fleet, event).await.with_context(|| format!("{} with {proxy}", event.kind))
@@ -61,11 +67,13 @@ async fn play_side(fleet: &EntryFleet, episode: &Episode, began: Instant, dir: &
     }
     let records = Records { episode, requests: &requests, arrivals: &fleet.application.arrivals() };
     std::fs::write(dir.join(format!("{proxy}-seconds.txt")), records.by_second())?;
-    let mut outcome = records.summarise(proxy, events_ended);
-    if let Some(poller) = poller {
-        outcome.diagnoses = poller.finish().await?;
-    }
-    Ok(outcome)
+    let reports = match poller {
+        Some(poller) => poller.finish().await?,
+        None => Reports::default(),
+    };
+    // No event kills both edges.
+    let floor = Floor::new(began, &fleet.application.conditions(), &[]);
+    Ok(records.summarise(proxy, events_ended, &floor, reports))
 }
 
 pub(super) async fn play_event(fleet: &EntryFleet, event: &Event) -> Result<()> {

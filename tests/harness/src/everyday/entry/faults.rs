@@ -1,7 +1,7 @@
 //! Breaks the way in while every process stays alive.
 
 use super::certificates::Authority;
-use super::configuration::{LABEL, USERS_PORT, edge_address, edge_site, name_servers};
+use super::configuration::{CERTIFICATE_FILE, LABEL, USERS_PORT, edge_address, edge_site, name_servers};
 use super::fleet::EntryFleet;
 use super::processes::ipv4;
 use crate::dns::hierarchy::{self, ns_records};
@@ -138,7 +138,7 @@ impl EntryFleet {
     async fn install(&self, cloud: Cloud, pem: &str) -> Result<()> {
         self.write_certificate(cloud, pem)?;
         if self.options.proxy == Proxy::Haproxy {
-            self.start_edge(cloud).await?;
+            self.haproxy(cloud)?.replace_certificate(CERTIFICATE_FILE, pem).await?;
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use crate::dns::{DnsProgram, host_of};
 use crate::dns_deployment::{DnsDeployment, Finished};
 use crate::everyday::application::{Application, Backend};
 use crate::everyday::episode::{Cloud, Proxy};
+use crate::everyday::limits::Limits;
 use crate::network::Interconnect;
 use crate::paths::Paths;
 use crate::process::{Process, log_tails};
@@ -34,6 +35,8 @@ pub struct EntryFleet {
     pub(super) servers: Vec<ServerAddresses>,
     /// More flags for each server, by its name.
     pub(super) server_flags: BTreeMap<String, Vec<String>>,
+    /// HAProxy cannot start without them.
+    pub(super) baseline_limits: Option<Limits>,
     pub(super) secrets: Secrets,
     pub(super) authority: Authority,
     pub(super) testbed: BaseTestbed,
@@ -48,11 +51,17 @@ impl EntryFleet {
     /// Returns once every edge is healthy. The logs are in `dir`.
     pub async fn start(options: EntryOptions, dir: &Path) -> Result<Self> {
         let fleet = Self::prepare(options, dir)?;
-        fleet.explain(fleet.start_all().await).await?;
-        if fleet.options.proxy != Proxy::Haproxy {
-            fleet.explain(fleet.await_health().await).await?;
-        }
+        fleet.launch().await?;
         Ok(fleet)
+    }
+
+    /// Starts the processes of a prepared fleet.
+    pub(super) async fn launch(&self) -> Result<()> {
+        self.explain(self.start_all().await).await?;
+        if self.options.proxy != Proxy::Haproxy {
+            self.explain(self.await_health().await).await?;
+        }
+        Ok(())
     }
 
     /// Sets up the network, the backends and the certificates, without starting any process.
@@ -66,6 +75,7 @@ impl EntryFleet {
             backends: configuration::backends(&testbed.network)?,
             servers: options.servers(&testbed.network),
             server_flags: BTreeMap::new(),
+            baseline_limits: None,
             options,
             secrets: programs::secrets(&testbed.paths)?,
             authority: Authority::root("users")?,

@@ -1,15 +1,15 @@
 //! Starts the fleet's processes.
 
 use super::configuration::{
-    self, CERTIFICATE_FILE, CLOUDS, GOSSIP_PORT, LABEL, OUTSIDE, PLAIN_PORT, Setup, USERS_PORT, edge_address,
+    self, CA_FILE, CERTIFICATE_FILE, CLOUDS, GOSSIP_PORT, LABEL, OUTSIDE, PLAIN_PORT, Setup, USERS_PORT, edge_address,
     edge_site, group, name_servers, prober_address,
 };
 use super::fleet::{EntryFleet, TIMEOUT};
 use crate::dns::gdnsd::{self, PolledGroup, PolledName, RoutingPolicy};
 use crate::dns::{DnsProgram, hierarchy, host_of, name_of, query::resolve};
-use crate::everyday::application::READ_PATH;
 use crate::everyday::episode::{Cloud, Proxy};
 use crate::everyday::haproxy::Haproxy;
+use crate::everyday::traffic::READ_PATH;
 use crate::process::{ProcessSpec, output};
 use crate::wait::wait_for_listener;
 use crate::{envoy, lock, programs, until};
@@ -126,7 +126,6 @@ impl EntryFleet {
         let site = edge_site(cloud);
         let flags =
             vec![format!("--node={name}"), format!("--group={name}"), format!("--admin=127.0.0.1:{ADMIN_PORT}")];
-        let haproxy = Haproxy::at(address(ADMIN_PORT), false);
         let inner = match self.options.proxy_in(cloud) {
             Proxy::EdgeProxy => self.component("edge-proxy", &name, &site, cloud, flags)?,
             Proxy::Envoy => {
@@ -139,9 +138,11 @@ impl EntryFleet {
                 paths.process(&name, &site, program, envoy::arguments(&bootstrap, 0, 5))
             }
             Proxy::Haproxy => {
-                let mut spec = haproxy.process(paths, address(PLAIN_PORT))?;
+                let mut spec = self.haproxy(cloud)?.process(paths, address(PLAIN_PORT))?;
                 spec.env.push(("TLS_LISTENER".to_owned(), address(USERS_PORT).to_string()));
                 spec.env.push(("CERTIFICATE".to_owned(), CERTIFICATE_FILE.to_owned()));
+                spec.env.push(("USERS_CA".to_owned(), paths.file(CA_FILE).display().to_string()));
+                spec.env.push(("USERS_HOST".to_owned(), host_of(LABEL)));
                 spec
             }
         };
@@ -150,9 +151,14 @@ impl EntryFleet {
         args.extend(inner.args);
         self.spawn(&ProcessSpec { env: inner.env, ..paths.process(&name, &site, "/usr/bin/env".into(), args) })?;
         if self.options.proxy == Proxy::Haproxy {
-            haproxy.update(|settings| settings.backends.extend(&self.backends)).await?;
+            self.haproxy(cloud)?.update(|settings| settings.backends.extend(&self.backends)).await?;
         }
         wait_for_listener(&name, address(USERS_PORT), TIMEOUT).await
+    }
+
+    pub(super) fn haproxy(&self, cloud: Cloud) -> Result<Haproxy> {
+        let limits = self.baseline_limits.context("only an episode can start the baseline")?;
+        Ok(Haproxy::at(edge_address(&self.testbed.network, cloud, ADMIN_PORT), false, limits))
     }
 
     pub(super) async fn start_name_server(&self, cloud: Cloud) -> Result<()> {

@@ -4,8 +4,9 @@ use super::configuration::{LABEL, USERS_PORT, edge_address};
 use super::faults::Edge;
 use super::fleet::{EntryFleet, TIMEOUT};
 use crate::dns::{DnsProgram, hierarchy, host_of, query};
-use crate::everyday::clients::{self, ClientRequest, Clients};
-use crate::everyday::episode::{Cloud, Episode, FleetKind};
+use crate::everyday::clients::{self, Clients};
+use crate::everyday::episode::{Cloud, Episode, FleetKind, Traffic};
+use crate::everyday::traffic::ClientRequest;
 use crate::until_every;
 use anyhow::{Result, ensure};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
@@ -89,7 +90,14 @@ impl EntryFleet {
     }
 
     pub fn users(&self) -> Result<Users> {
-        let steady = Episode { seed: 0, fleet: FleetKind::DnsName, backends: 2, rate: RATE, events: Vec::new() };
+        let steady = Episode {
+            seed: 0,
+            fleet: FleetKind::DnsName,
+            backends: 2,
+            rate: RATE,
+            traffic: Traffic::Plain,
+            events: Vec::new(),
+        };
         self.clients(&steady, Instant::now()).map(Users)
     }
 

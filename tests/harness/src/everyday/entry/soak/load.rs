@@ -8,7 +8,7 @@ use crate::dns::{name_of, query};
 use crate::everyday::clients::{Clients, TIMEOUT};
 use crate::everyday::entry::configuration::{LABEL, name_servers};
 use crate::everyday::entry::users::origin;
-use crate::everyday::episode::{Cloud, Episode, FleetKind, Proxy};
+use crate::everyday::episode::{Cloud, Episode, FleetKind, Proxy, Traffic};
 use anyhow::{Context, Result, ensure};
 use futures::future::join_all;
 use std::cell::Cell;
@@ -53,7 +53,7 @@ impl fmt::Display for Tally {
 }
 
 pub(super) fn steady(seed: u64, rate: u32) -> Episode {
-    Episode { seed, fleet: FleetKind::DnsName, backends: 2, rate, events: Vec::new() }
+    Episode { seed, fleet: FleetKind::DnsName, backends: 2, rate, traffic: Traffic::Plain, events: Vec::new() }
 }
 
 pub(super) struct Load<'a> {

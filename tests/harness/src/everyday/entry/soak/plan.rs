@@ -41,8 +41,10 @@ pub(super) struct Round {
     pub end: Duration,
 }
 
+/// Hidden faults are left out, because a full run has too few rounds to give each third every kind.
 fn kinds() -> Vec<EventKind> {
-    EventKind::value_variants().iter().copied().filter(|kind| *kind != EventKind::BrokenSideService).collect()
+    let all = EventKind::value_variants().iter().copied();
+    all.filter(|kind| *kind != EventKind::BrokenSideService && !kind.is_hidden()).collect()
 }
 
 /// The rounds of each third.
