@@ -1,92 +1,96 @@
-//! `bench everyday`: plays a round of seeded episodes through Tidegate and HAProxy.
+//! `bench everyday`: plays a round of seeded episodes through `edge-proxy`, Envoy and a tuned HAProxy.
 //!
-//! In the rounds with seeds 23000 and 24000, these requests failed through HAProxy, `edge-proxy` and Envoy of 0.4.0. An
-//! episode with two events counts for both. The gains in blips, surges and deploys mostly belong to the other event.
+//! # Episodes
 //!
-//! | Failed requests in episodes with | Episodes | HAProxy | `edge-proxy` | Envoy |
-//! |---|---|---|---|---|
-//! | A dependency that fails everywhere | 6 | 5,679 | 5,360 | 5,367 |
-//! | A hung backend | 5 | 2,580 | 928 | 922 |
-//! | A blip in every cloud | 4 | 2,485 | 1,705 | 1,887 |
-//! | A lost or hung cloud | 9 | 1,390 | 273 | 451 |
-//! | An edge that reaches no backend | 5 | 857 | 855 | 842 |
-//! | A wrong or expired certificate | 4 | 542 | 195 | 203 |
-//! | A surge | 6 | 192 | 20 | 34 |
-//! | A rolling deploy | 6 | 168 | 3 | 3 |
-//! | A restart of the proxy | 2 | 159 | 154 | 159 |
-//! | A bad configuration | 1 | 155 | 14 | 29 |
-//! | Failing writes | 3 | 73 | 85 | 88 |
+//! An episode has a fleet that `init` wrote, 1 to 200 requests/s, and up to two events. The proxies play it at the same
+//! time, with the same requests and with backends of their own. A round has eight episodes for each of five rates:
 //!
-//! The first round misses a target with seed 23027, and the second meets all. At 200 requests/s, an episode needs an
-//! optimised build and two idle cores.
+//! - one without a fault;
+//! - three with a fault behind a passing health check: 500s, failing writes (4% or 25% of the traffic), and a hang;
+//! - one with cut bodies or a healthy deploy;
+//! - two with any other events;
+//! - one with a DNS name, at up to 15 requests/s, and faults of edges, certificates and DNS servers.
 //!
-//! Tidegate is worse than the baseline in some episodes:
+//! Users have sessions. They request a dozen pages, forms, slow reports, searches, long polls, uploads, callbacks,
+//! one-time links, unknown paths and a broken page, sometimes in bursts. A request that fails wherever it goes is no
+//! failure of a proxy. Unless the fleet has a DNS name, each proxy first serves 1,000 quick requests that do not count.
 //!
-//! - While both edges of a name are broken, it keeps users on the one that worked last, and the baseline on the first.
-//!   The side whose edge recovers later loses up to a TTL more, as with seeds 7027 and 9011.
-//! - Probers must see twice that an edge reaches no backend, while the baseline acts on one failed check. Users whose
-//!   answer is renewed in between lose a TTL more. That is the likely cause with seed 23027.
-//! - If one backend hangs while all others answer 503, Envoy ends up sending it every request. With seed 11014, requests
-//!   then failed for about 2 s longer.
+//! HAProxy marks a server down for errors in a row, and overflows to the standby by open requests. Both limits are set
+//! in hindsight, one above the healthy traffic's peak. Behind a DNS name, gdnsd checks a page through each HAProxy,
+//! which fails that check while its own certificate is invalid. All sides' cached answers expire together.
 //!
-//! Some causes go unnamed: a proxy that stalls, a cloud that dies while every health check fails, a surge just after
-//! the server restarts, a proxy that restarts with it, and a bad configuration whose canary another event ends.
+//! `--only final-1` and `--only final-2` play the rounds whose results are published. Tune nothing on their seeds.
 //!
-//! Every fourth seed has a DNS name, and faults of edges, certificates and DNS servers. Its baseline is gdnsd, which
-//! checks the application's page through each HAProxy, without TLS. All sides' cached answers expire together. A side
-//! that detects a fault just after they are renewed loses a whole TTL more than one that detects it just before.
+//! # Rows
 //!
-//! HAProxy's side does not undo a bad configuration before the operator does.
+//! A failure is *avoidable* unless no permitted backend could serve the request, the only proxy was dead, or a fault
+//! began while a write was under way. A ratio divides the avoidable failures by HAProxy's, or by one if it had none. It
+//! is calculated for each rate at which either had any, and then averaged. Ratios leave out DNS names.
 //!
-//! An episode has a fleet that `init` wrote, 1 to 200 requests/s, and one or two events. Each proxy has its own
-//! backends. An episode is worse than the baseline if it has more failures by over five requests and one second's
-//! traffic, also when replayed. It has not recovered if requests fail 15 s after the events. A move is needless during
-//! a healthy deploy. Only `wrong-cause` and `right-cause` read Tidegate's problems.
+//! | Row | Meaning |
+//! |---|---|
+//! | `healthy-detours` | Requests that left the preferred cloud or ran twice, and moves of weights, without a fault |
+//! | `avoidable-ratio` | The ratio for all events but cut bodies and surges |
+//! | `hidden-errors-ratio`, `hang-ratio` | The ratios for 500s behind a passing check, and for hangs alone |
+//! | `unseen-harm` | Episodes in which `status` said `ok` after over 5% of requests failed in each 5 s of 15 |
+//! | `worse-than-baseline` | Episodes with more failures than HAProxy, by over five requests and one second's traffic |
+//! | `better.*`, `equal.*`, `worse.*` | Episodes with events, by the same measure |
+//! | `not-recovered` | Episodes in which requests fail 15 s after the events |
+//! | `needless-moves` | Healthy deploys during which traffic left the preferred cloud |
+//! | `forbidden` | Requests in a forbidden country, and repeated POSTs |
+//! | `wrong-cause` | Episodes with an origin that is true of no event, nor of the application's own 500s |
+//! | `right-cause` | Harmful episodes in which a problem named the cause while requests failed through any proxy |
+//! | `avoidable.*` | Avoidable failures by event, where an episode counts for each of its events, and with a DNS name |
+//! | `amplification.*` | Requests per GET at backends that all answer 503, with one quick page and one form |
 //!
-//! `amplification` counts requests per GET at backends that all answer 503. Envoy has no budget for quick errors alone,
-//! and fewer retries would expose a cloud's death.
+//! `healthy-detours` and the ratios are those of `edge-proxy`, unless the id ends in another proxy's name.
+//!
+//! # Weaknesses
+//!
+//! - A ratio has few episodes at each rate, and at 1 request/s few failures. Its counts are printed below the table.
+//! - There is one proxy for each fleet or edge, and no distance between clouds.
+//! - The floor ignores capacity, so every failure in a surge is avoidable.
+//! - Slow requests that are still open at the end of an episode are not judged.
+//! - A passing check resets HAProxy's count of errors, and three restore a server. Slower checks would help it with
+//!   hidden errors, and delay it in other faults. Nobody undoes its bad configuration before the operator does.
+//! - Behind a DNS name, a side that detects a fault just after the answers are renewed loses a whole TTL more than one
+//!   that detects it just before. While both edges are broken, the same holds for their recovery.
+//! - Many kinds of event have the application as their origin, so that answer is often right.
+//! - Envoy has no retry budget for quick errors alone, and fewer retries would expose a cloud's death.
+//! - At 200 requests/s, an episode needs an optimised build and two idle cores.
 
-use super::{BenchOptions, BenchRunner, host_info, load_average, percent, row};
+mod rows;
+
+use super::{BenchOptions, BenchRunner, host_info, load_average};
 use crate::schema::BenchRow;
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use std::path::Path;
-use tidegate_harness::everyday::{Episode, EventKind, Fault, FleetKind, Outcome, Proxy, play};
+use tidegate_harness::everyday::{Episode, EventKind, FleetKind, Outcome, play};
 
 const AMPLIFICATION: &str = "amplification";
+const NO_FAULT: &str = "no-fault";
+/// They were fixed before any of their episodes was played.
+const FINAL_ROUNDS: [FinalRound; 2] =
+    [FinalRound { name: "final-1", first_seed: 880_000 }, FinalRound { name: "final-2", first_seed: 880_040 }];
 /// How many seeds are searched for episodes that have everything that `--only` names.
 const SEARCHED_SEEDS: u64 = 1_000_000;
+
+struct FinalRound {
+    name: &'static str,
+    first_seed: u64,
+}
 
 /// The values of `--only`.
 pub(super) fn parts() -> Vec<String> {
     let fleets = FleetKind::value_variants().iter().map(ToString::to_string);
     let events = EventKind::value_variants().iter().map(ToString::to_string);
-    fleets.chain(events).chain([AMPLIFICATION.to_owned()]).collect()
-}
-
-struct PlayedEpisode {
-    first: Outcome,
-    /// Present if Tidegate was worse than the baseline at first.
-    replay: Option<Outcome>,
-}
-
-impl PlayedEpisode {
-    fn plays(&self) -> impl Iterator<Item = &Outcome> {
-        std::iter::once(&self.first).chain(&self.replay)
-    }
-
-    /// Being worse counts only if it happens again. Any other fault counts at once.
-    fn has_fault(&self, fault: Fault) -> bool {
-        Proxy::OF_TIDEGATE.into_iter().any(|proxy| match fault {
-            Fault::WorseThanBaseline => self.plays().all(|outcome| outcome.has_fault(proxy, fault)),
-            Fault::NotRecovered | Fault::NeedlessMove | Fault::Forbidden | Fault::UnseenHarm => {
-                self.plays().any(|outcome| outcome.has_fault(proxy, fault))
-            }
-        })
-    }
+    let others = [NO_FAULT, AMPLIFICATION].into_iter().chain(FINAL_ROUNDS.map(|round| round.name));
+    fleets.chain(events).chain(others.map(str::to_owned)).collect()
 }
 
 pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Result<Vec<BenchRow>> {
+    let options = &expand_final_round(options)?;
     let first_seed = options.chaos.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let episodes = select(first_seed, options)?;
     let has_pods = episodes.iter().any(|episode| episode.fleet.has_pods());
@@ -102,21 +106,30 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Res
 
     let mut round = Vec::new();
     for episode in &episodes {
-        let first = play_or_resume(runner, episode, &dir.join(episode.seed.to_string())).await?;
-        let mut played = PlayedEpisode { first, replay: None };
-        if played.has_fault(Fault::WorseThanBaseline) {
-            played.replay = Some(play_or_resume(runner, episode, &dir.join(format!("{}-replay", episode.seed))).await?);
-        }
-        round.push(played);
+        round.push(play_or_resume(runner, episode, &dir.join(episode.seed.to_string())).await?);
     }
-    let mut rows = fault_rows(&round);
-    rows.extend(cause_rows(&round));
-    rows.extend(failed_ratio_rows(&round));
+    let mut rows = rows::of_round(&round);
     if options.includes(AMPLIFICATION) && episodes.len() != 1 {
         let outcome = play_or_resume(runner, &Episode::for_amplification(), &dir.join(AMPLIFICATION)).await?;
-        rows.extend(amplification_rows(&outcome));
+        rows.extend(rows::of_amplification(&outcome));
     }
     Ok(rows)
+}
+
+/// Replaces the name of a final round with its seed.
+fn expand_final_round(options: &BenchOptions) -> Result<BenchOptions> {
+    let mut options = options.clone();
+    if let Some(round) = FINAL_ROUNDS.iter().find(|round| options.parts.iter().any(|part| part == round.name)) {
+        let has_own_seed = options.chaos.seed.is_none_or(|seed| seed == round.first_seed);
+        ensure!(
+            options.parts.len() == 1 && options.runs.is_none() && has_own_seed,
+            "`--only {}` fixes the episodes: remove `--seed`, `--runs` and any other `--only`",
+            round.name
+        );
+        options.parts.clear();
+        options.chaos.seed = Some(round.first_seed);
+    }
+    Ok(options)
 }
 
 /// The first episodes from `first_seed` on that have the fleet and all the events that `--only` names.
@@ -124,10 +137,11 @@ fn select(first_seed: u64, options: &BenchOptions) -> Result<Vec<Episode>> {
     if options.parts == [AMPLIFICATION] {
         return Ok(Vec::new());
     }
-    ensure!(options.runs() > 0, "--runs must be at least 1");
+    let runs = options.runs.map_or(Episode::ROUND, u64::from);
+    ensure!(runs > 0, "--runs must be at least 1");
     let drawn = (0..SEARCHED_SEEDS).map(|offset| Episode::draw(first_seed.wrapping_add(offset)));
     let wanted = drawn.filter(|episode| options.parts.iter().all(|part| has_part(episode, part)));
-    let episodes: Vec<Episode> = wanted.take(options.runs() as usize).collect();
+    let episodes: Vec<Episode> = wanted.take(runs as usize).collect();
     ensure!(
         !episodes.is_empty(),
         "no episode has all of {}: name at most one fleet and two events that can overlap",
@@ -137,7 +151,8 @@ fn select(first_seed: u64, options: &BenchOptions) -> Result<Vec<Episode>> {
 }
 
 fn has_part(episode: &Episode, part: &str) -> bool {
-    episode.fleet.to_string() == part || episode.events.iter().any(|event| event.kind.to_string() == part)
+    let has_event = episode.events.iter().any(|event| event.kind.to_string() == part);
+    has_event || episode.fleet.to_string() == part || (part == NO_FAULT && episode.events.is_empty())
 }
 
 async fn play_or_resume(runner: &BenchRunner, episode: &Episode, dir: &Path) -> Result<Outcome> {
@@ -153,75 +168,4 @@ async fn play_or_resume(runner: &BenchRunner, episode: &Episode, dir: &Path) -> 
     tidegate_harness::raw::write_json(Some(&file), &outcome)?;
     runner.timeline.always(&outcome.to_string());
     Ok(outcome)
-}
-
-/// A row is left out if no episode could have shown its fault.
-fn fault_rows(round: &[PlayedEpisode]) -> Vec<BenchRow> {
-    let mut rows = Vec::new();
-    for fault in [Fault::WorseThanBaseline, Fault::NotRecovered, Fault::NeedlessMove] {
-        let samples = round.iter().filter(|played| fault != Fault::NeedlessMove || played.first.is_routine()).count();
-        let count = round.iter().filter(|played| played.has_fault(fault)).count();
-        rows.push(row(fault.row_id().to_owned(), vec![count as f64], "episodes", None).with_samples(samples));
-    }
-    let outcomes = round.iter().flat_map(PlayedEpisode::plays);
-    let sides: Vec<_> = outcomes.flat_map(|outcome| Proxy::OF_TIDEGATE.map(|proxy| outcome.side(proxy))).collect();
-    let forbidden: usize = sides.iter().map(|side| side.forbidden).sum();
-    let requests = sides.iter().map(|side| side.requests).sum();
-    rows.push(
-        row(Fault::Forbidden.row_id().to_owned(), vec![forbidden as f64], "requests", None).with_samples(requests),
-    );
-    rows.retain(|row| row.samples > 0);
-    rows
-}
-
-/// A wrong cause counts in a replay too. The share is of first plays, and is left out if none was harmful.
-fn cause_rows(round: &[PlayedEpisode]) -> Vec<BenchRow> {
-    let wrong = round.iter().filter(|played| played.plays().any(|outcome| !outcome.wrong_causes().is_empty())).count();
-    let harmful: Vec<&Outcome> = round.iter().map(|played| &played.first).filter(|first| first.is_harmful()).collect();
-    let named = harmful.iter().filter(|outcome| outcome.is_cause_named()).count();
-    let share = percent(named as u64, harmful.len() as u64);
-    let mut rows = vec![
-        row("wrong-cause".to_owned(), vec![wrong as f64], "episodes", None).with_samples(round.len()),
-        row("right-cause".to_owned(), vec![share], "%", None).with_samples(harmful.len()),
-    ];
-    rows.retain(|row| row.samples > 0);
-    rows
-}
-
-/// An episode with two events counts for both kinds.
-fn failed_ratio_rows(round: &[PlayedEpisode]) -> Vec<BenchRow> {
-    let all: Vec<&Outcome> = round.iter().map(|played| &played.first).collect();
-    let mut rows = Vec::new();
-    for proxy in Proxy::OF_TIDEGATE {
-        rows.push(failed_row(format!("failed-ratio.{proxy}"), proxy, &all));
-        for kind in EventKind::value_variants() {
-            let of_kind: Vec<&Outcome> =
-                all.iter().copied().filter(|outcome| outcome.episode.event(*kind).is_some()).collect();
-            rows.push(failed_row(format!("failed-ratio.{proxy}.{kind}"), proxy, &of_kind));
-        }
-    }
-    rows.retain(|row| row.samples > 0);
-    rows
-}
-
-fn failed_row(id: String, proxy: Proxy, outcomes: &[&Outcome]) -> BenchRow {
-    let ours: usize = outcomes.iter().map(|outcome| outcome.side(proxy).failed).sum();
-    let baseline: usize = outcomes.iter().map(|outcome| outcome.side(Proxy::Haproxy).failed).sum();
-    against_haproxy(row(id, vec![ours as f64], "requests", Some(baseline as f64)).with_samples(outcomes.len()))
-}
-
-fn amplification_rows(outcome: &Outcome) -> [BenchRow; 2] {
-    Proxy::OF_TIDEGATE.map(|proxy| {
-        let samples = Vec::from_iter(outcome.side(proxy).amplification);
-        against_haproxy(row(
-            format!("{AMPLIFICATION}.{proxy}"),
-            samples,
-            "x",
-            outcome.side(Proxy::Haproxy).amplification,
-        ))
-    })
-}
-
-fn against_haproxy(row: BenchRow) -> BenchRow {
-    BenchRow { peer: Some(Proxy::Haproxy.to_string()), ..row }
 }
