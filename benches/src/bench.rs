@@ -91,7 +91,7 @@ pub(crate) struct BenchOptions {
     /// kills (20); other faults and Patroni get a fraction of that. `mysql` and `cells`: runs per fault (5).
     /// `latency`: outages (3). `kubernetes`: samples per row (3, and 1 for `application-move`). `edge` and `xds`:
     /// interleaved rounds (7 and 21). `dns`: outages of each kind, and interleaved rounds (3). `scale`: outages of
-    /// each kind (3), after one more lost endpoint. `everyday`: episodes (30). `batch`: samples per row (20, and at
+    /// each kind (3), after one more lost endpoint. `everyday`: episodes (40). `batch`: samples per row (20, and at
     /// most 3 for `rerun` and `batch-overhead`).
     #[arg(long)]
     runs: Option<u32>,
@@ -115,7 +115,8 @@ pub(crate) struct BenchOptions {
     /// `postgres-killed`, `switchover`, `pauses`, `store-dead`, `asynchronous` or `gate`. For `kubernetes`, `scale`,
     /// `batch` and `dns`: a row id. For `edge` and `xds`: a row id up to its first dot. For `cells`: `traffic` or
     /// `lock-takeover`. For `readiness`: a row id or one case, such as `etcd-member-dead`; an unknown name lists them.
-    /// For `everyday`: `amplification`, or a fleet or kind of event that every episode must have.
+    /// For `everyday`: `final-1`, `final-2`, `amplification`, `no-fault`, or a fleet or kind of event that every
+    /// episode must have.
     #[arg(long = "only", value_name = "SECTION")]
     parts: Vec<String>,
     /// Provider failure mode in `outlive`. By default, rotates through all four.
@@ -151,7 +152,6 @@ impl BenchOptions {
             "edge" => 7,
             "detection" => 12,
             "xds" => 21,
-            "everyday" => 30,
             _ => 20,
         })
     }
