@@ -41,7 +41,8 @@ fn headers(specs: &[HeaderSpec], src: &Src, sink: &mut Sink) -> Vec<Header> {
         let name_key = format!("{HEADERS_KEY}[{i}].name");
         if !CheckOptions::is_header_name(&name) {
             let what = format!("a probe cannot add the header `{}`", spec.name.value);
-            sink.error(src, spec.name.line, &name_key, what, "choose another header; set the host with `host`");
+            let hint = "write a valid header name that a probe does not send by itself; set the host with `host`";
+            sink.error(src, spec.name.line, &name_key, what, hint);
         } else if headers.iter().any(|earlier| earlier.name == name) {
             sink.error(src, spec.name.line, &name_key, format!("`{name}` is listed twice"), "remove one of them");
         }
