@@ -14,6 +14,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("jwks", &[]),
     ("yaml", &[]),
     ("runs", &[]),
+    ("balance", &[]),
     ("xtask", &[]),
     ("wait", &[]),
     ("api", &["domain"]),
@@ -44,7 +45,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("cluster-agent", &["domain", "identity", "kubernetes", "process", "proto", "volumes"]),
     ("csi-gate", &["domain", "identity", "kubernetes", "process", "proto", "volumes"]),
     ("dns-server", &["detector", "dns", "domain", "health-prober", "identity", "process", "proto"]),
-    ("edge-proxy", &["identity", "process", "proto", "xds"]),
+    ("edge-proxy", &["balance", "identity", "process", "proto", "xds"]),
     ("health-prober", &["config", "detector", "domain", "identity", "process", "proto"]),
     (
         "replica-agent",
@@ -100,6 +101,7 @@ const ENCODINGS: &str = "serde serde_json serde-saphyr granit-parser schemars ut
 const PURE_CRATES: &[(&str, &[&str])] = &[
     ("domain", &[IO, ENCODINGS]),
     ("health", &[IO, ENCODINGS]),
+    ("balance", &[IO, ENCODINGS]),
     ("planner", &[IO, ENCODINGS]),
     ("translate", &[IO]),
     ("dns", &[IO]),
