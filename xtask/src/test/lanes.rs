@@ -7,6 +7,7 @@
 const COMPUTING_PACKAGES: &[&str] = &[
     "tidegate-api",
     "tidegate-backtest",
+    "tidegate-balance",
     "tidegate-cells",
     "tidegate-config",
     "tidegate-controller",
