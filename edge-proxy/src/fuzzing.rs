@@ -2,7 +2,7 @@
 //!
 //! Each accepts arbitrary bytes, returns whether they were valid, and signals a bug only by panicking.
 
-use crate::balance::{Cluster, SharedHealth, TriedUpstreams};
+use crate::balance::{Cluster, Judges, Picked, TriedUpstreams};
 use crate::lkg::{self, SavedState};
 use crate::metrics::Metrics;
 use crate::model::{self, Assignment, ClusterSpec, RequestHeaders, RetryBudget};
@@ -17,6 +17,7 @@ use prost::Message;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_balance::{Access, Client, Kind, Request};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::client::{AdsClientState, NodeIdentity};
 
@@ -46,7 +47,7 @@ fn cluster(name: &str, data: &[u8]) -> bool {
         assert!(!spec.connect_timeout.is_zero(), "a zero timeout is replaced by the default");
         assert!(!spec.assignment.is_empty(), "the cluster names its assignment");
     }
-    assert!(spec.ejection.as_ref().is_none_or(|e| e.max_duration >= e.base && !e.interval.is_zero()));
+    assert!(spec.ejection.as_ref().is_none_or(|e| e.rules.failures > 0 && e.rules.wait_max >= e.rules.wait_min));
     assert!(spec.permitted.is_none() || !spec.permits(""), "an empty jurisdiction is permitted only if all are");
     true
 }
@@ -80,14 +81,16 @@ fn picks_are_permitted(name: &str, permitted: Option<BTreeSet<String>>, assignme
     };
     let Ok(metrics) = Metrics::new() else { return };
     let spec = Arc::new(spec);
-    let cluster =
-        Cluster::build(Arc::clone(&spec), assignment, None, &SharedHealth::default(), &metrics, Default::default());
+    let cluster = Cluster::build(Arc::clone(&spec), assignment, None, &Judges::default(), &metrics, Default::default());
     // Any result is valid. These are called only to see that they do not panic.
     let _ = cluster.should_shed();
     let _ = cluster.wanted_bps();
     let mut tried = TriedUpstreams::default();
     for _ in 0..8 {
-        let Ok((locality_index, host)) = cluster.pick(&tried) else { continue };
+        let Ok(Picked { locality: locality_index, host, .. }) = cluster.pick(&any_request(), &tried, Duration::ZERO)
+        else {
+            continue;
+        };
         let locality = &cluster.localities[locality_index];
         assert!(spec.permits(&locality.jurisdiction), "{} in {}", host.address, locality.jurisdiction);
         let is_picked_locality =
@@ -99,6 +102,10 @@ fn picks_are_permitted(name: &str, permitted: Option<BTreeSet<String>>, assignme
         tried.hosts.push(host.address);
         tried.providers.push(Arc::clone(&locality.provider));
     }
+}
+
+fn any_request() -> Request {
+    Request { kind: Kind::of("GET", "/"), client: Client::of(0), access: Access::Read }
 }
 
 /// A request with one header of each kind that routes look at.
@@ -171,7 +178,9 @@ fn restored(saved: &SavedState) -> bool {
     let table = shared.table.load();
     for slot in table.clusters.values() {
         let cluster = slot.load();
-        if let Ok((locality_index, _)) = cluster.pick(&TriedUpstreams::default()) {
+        if let Ok(Picked { locality: locality_index, .. }) =
+            cluster.pick(&any_request(), &TriedUpstreams::default(), Duration::ZERO)
+        {
             assert!(cluster.spec.permits(&cluster.localities[locality_index].jurisdiction));
         }
     }

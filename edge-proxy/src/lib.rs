@@ -252,7 +252,7 @@ fn reject_saved_state(directory: &Path, why: &str) {
     }
 }
 
-/// Periodically readmits hosts whose ejection has expired, closes idle connections, and detects stalls of this process.
+/// Periodically ends verdicts that have lapsed, closes idle connections, and detects stalls of this process.
 async fn tick(shared: Arc<Shared>) {
     let mut ticks = ads::ticks(Duration::from_millis(TICK_MS));
     let mut upkeep = Upkeep::default();

@@ -101,7 +101,9 @@ pub(crate) struct Metrics {
     /// Requests answered to clients, by status class.
     requests: IntCounterVec,
     durations: HistogramVec,
-    /// By kind: connect, reset, per_try_timeout, status.
+    /// By the region that took the request, and by what its own is failing at.
+    pub(crate) detours: IntCounterVec,
+    /// By kind: connect, reset, per_try_timeout, status, overdue.
     pub(crate) retries: IntCounterVec,
     pub(crate) retries_denied: IntCounterVec,
     /// By reason and class.
@@ -148,6 +150,11 @@ impl Metrics {
                 "Time from a forwarded request's headers to the end of its response.",
                 &["class"],
                 &DURATION_BUCKETS,
+            )?,
+            detours: make.counters(
+                "detours_total",
+                "Requests sent to this region because their own is failing at connections, reads or writes.",
+                &["class", "region", "verdict"],
             )?,
             retries: make.counters("retries_total", "Retries.", &["class", "kind"])?,
             retries_denied: make.counters("retries_denied_total", "Retries that were not made.", &["class", "why"])?,

@@ -5,15 +5,14 @@
 
 use crate::access_log::AccessLogs;
 use crate::backend_checks::BackendChecks;
-use crate::balance::{Cluster, SharedHealth};
+use crate::balance::{Cluster, Judges};
 use crate::limits::Limiter;
 use crate::metrics::Metrics;
 use crate::model::RouteTable;
 use crate::relay::Relays;
 use arc_swap::ArcSwap;
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -50,16 +49,13 @@ pub(crate) struct StateOrigin {
 pub(crate) struct Shared {
     pub(crate) table: ArcSwap<Table>,
     pub(crate) metrics: Arc<Metrics>,
-    /// Endpoint and locality health, shared by all clusters.
-    pub(crate) health: SharedHealth,
+    pub(crate) judges: Judges,
     pub(crate) relays: Relays,
     pub(crate) backend_checks: BackendChecks,
     pub(crate) limiter: Limiter,
     pub(crate) access_logs: AccessLogs,
     pub(crate) stall: StallDetector,
     pub(crate) draining: AtomicBool,
-    /// Names of clusters.
-    with_ejections: Mutex<BTreeSet<String>>,
     origin: Mutex<StateOrigin>,
     janitor: Janitor,
     started: Instant,
@@ -71,13 +67,12 @@ impl Shared {
             table: ArcSwap::default(),
             access_logs: AccessLogs::new(metrics.access_log_dropped.clone()),
             metrics,
-            health: SharedHealth::default(),
+            judges: Judges::default(),
             relays: Relays::default(),
             backend_checks: BackendChecks::default(),
             limiter: Limiter::default(),
             stall: StallDetector::default(),
             draining: AtomicBool::new(false),
-            with_ejections: Mutex::default(),
             origin: Mutex::default(),
             janitor: Janitor::start(),
             started: Instant::now(),
@@ -101,26 +96,6 @@ impl Shared {
     pub(crate) fn swap_cluster(&self, slot: &Slot, cluster: Cluster) {
         let old = slot.swap(Arc::new(cluster));
         self.janitor.retire(old);
-    }
-
-    /// Recomputes the shares of every cluster that contains a newly ejected endpoint.
-    pub(crate) fn on_ejected(&self, address: SocketAddr) {
-        for name in self.health.clusters_of(address) {
-            if let Some(cluster) = self.cluster(&name) {
-                cluster.refresh();
-                self.note_ejections(&name);
-            }
-        }
-    }
-
-    /// Records that a cluster has ejected endpoints, which must be readmitted on time.
-    pub(crate) fn note_ejections(&self, cluster: &str) {
-        self.with_ejections.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster.to_owned());
-    }
-
-    /// Returns and forgets the clusters that [`Self::note_ejections`] recorded.
-    pub(crate) fn take_ejections(&self) -> BTreeSet<String> {
-        std::mem::take(&mut *self.with_ejections.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     pub(crate) fn origin(&self) -> StateOrigin {

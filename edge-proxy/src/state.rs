@@ -355,7 +355,7 @@ impl State {
             resource.map(|resource| resource.version.clone()).unwrap_or_default()
         };
         let versions = (version(TypeUrl::Cds, &spec.name), version(TypeUrl::Eds, &spec.assignment));
-        let cluster = Cluster::build(Arc::clone(spec), assignment, old, &shared.health, &shared.metrics, versions);
+        let cluster = Cluster::build(Arc::clone(spec), assignment, old, &shared.judges, &shared.metrics, versions);
         // A region that has left the split would otherwise keep showing its last target share.
         for locality in old.iter().flat_map(|c| &c.localities) {
             locality.meters.wanted.set(0);

@@ -4,20 +4,21 @@
 #[path = "../tests/loopback/resources.rs"]
 pub(crate) mod resources;
 
-mod returns;
+mod verdicts;
 
-use crate::balance::{Cluster, Outcome, PickError, SharedHealth, TriedUpstreams};
+use crate::balance::{Cluster, Judges, PickError, Picked, TriedUpstreams};
 use crate::metrics::Metrics;
 use crate::model::{self, Action, InvalidResourceError, RequestHeaders, RouteTable};
 use crate::shared::Shared;
 use crate::state::State;
-use crate::upkeep::Upkeep;
 use proptest::prelude::*;
 use prost::Message;
 use resources as xds;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
+use tidegate_balance::{Access, Attempt, Client, Failure, Kind, Request};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::client::AddedResource;
 
@@ -39,26 +40,39 @@ fn build(permitted: &[&str], localities: &[xds::TestLocality]) -> Cluster {
 fn build_from(permitted: &[&str], assignment: &impl Message) -> Cluster {
     let spec = Arc::new(model::cluster(EU, &xds::cluster(EU, permitted).encode_to_vec()).unwrap());
     let assignment = model::assignment(EU, &assignment.encode_to_vec()).unwrap();
-    Cluster::build(spec, &assignment, None, &SharedHealth::default(), &Metrics::new().unwrap(), Default::default())
+    Cluster::build(spec, &assignment, None, &Judges::default(), &Metrics::new().unwrap(), Default::default())
 }
 
 fn count(cluster: &Cluster, n: usize) -> BTreeMap<String, usize> {
     let mut got = BTreeMap::new();
     for _ in 0..n {
-        let (locality, _) = cluster.pick(&TriedUpstreams::default()).unwrap();
+        let Picked { locality, .. } = pick(cluster, &TriedUpstreams::default()).unwrap();
         *got.entry(cluster.localities[locality].region.to_string()).or_default() += 1;
     }
     got
 }
 
-fn eject(cluster: &Cluster, fits: impl Fn(u16) -> bool) {
-    let rules = cluster.spec.ejection.clone().unwrap();
-    for host in cluster.localities.iter().flat_map(|p| &p.hosts).filter(|h| fits(h.address.port())) {
+fn request(access: Access) -> Request {
+    Request { kind: Kind::of("GET", "/"), client: Client::of(0), access }
+}
+
+fn pick(cluster: &Cluster, tried: &TriedUpstreams) -> Result<Picked, PickError> {
+    cluster.pick(&request(Access::Read), tried, Duration::ZERO)
+}
+
+fn convict(cluster: &Cluster, access: Access, failure: Failure, fits: impl Fn(u16) -> bool) {
+    let rules = cluster.spec.ejection.as_ref().unwrap().rules;
+    for host in cluster.hosts().filter(|host| fits(host.address.port())) {
+        let attempt =
+            Attempt { request: request(access), place: host.place, sent: Duration::ZERO, is_last_resort: false };
         for _ in 0..3 {
-            host.record(Outcome::Gateway, &rules, 1);
+            cluster.judge(|judge| judge.failed(&attempt, failure, &rules, Duration::from_secs(1)));
         }
     }
-    cluster.refresh();
+}
+
+fn eject(cluster: &Cluster, fits: impl Fn(u16) -> bool) {
+    convict(cluster, Access::Read, Failure::Refused, fits);
 }
 
 #[derive(Default)]
@@ -165,109 +179,12 @@ fn unsupported_resources_are_rejected_with_a_reason() {
 }
 
 #[test]
-fn ejected_share_moves_within_the_priority_before_spilling() {
-    let ring =
-        xds::TestLocality { priority: 1, ..xds::at("gcp/europe-west4", "NL", 10_000, &[address(30), address(31)]) };
-    let localities = [
-        xds::at("aws/eu-central-1", "DE", 6_000, &[address(10), address(11), address(12)]),
-        xds::at("azure/westeurope", "NL", 4_000, &[address(20), address(21), address(22)]),
-        ring,
-    ];
-    let cluster = build(&["DE", "NL"], &localities);
-    let got = count(&cluster, 1_000);
-    assert!((595..=605).contains(&got["aws/eu-central-1"]), "{got:?}");
-    assert!(!got.contains_key("gcp/europe-west4"));
-    // One host of six is ejected: the overprovisioning factor of 140 absorbs it.
-    eject(&cluster, |port| port == 20);
-    let got = count(&cluster, 1_000);
-    assert!((590..=645).contains(&got["aws/eu-central-1"]), "{got:?}");
-    assert!(!got.contains_key("gcp/europe-west4"), "{got:?}");
-    // With all of aws ejected too, two azure hosts of six remain, so 2/6 × 1.4 = 46.7 % stay in priority 0.
-    eject(&cluster, |port| port < 20);
-    let got = count(&cluster, 1_000);
-    assert!(!got.contains_key("aws/eu-central-1"), "{got:?}");
-    assert!((455..=475).contains(&got["azure/westeurope"]), "{got:?}");
-    // All of priority 0 is ejected: the spill ring takes over.
-    eject(&cluster, |port| port < 30);
-    assert_eq!(count(&cluster, 100), BTreeMap::from([("gcp/europe-west4".to_owned(), 100)]));
-    // Everything is ejected: fail open to priority 0 with its original weights.
-    eject(&cluster, |_| true);
-    let got = count(&cluster, 1_000);
-    assert!((595..=605).contains(&got["aws/eu-central-1"]), "{got:?}");
-    // The ejections expire.
-    cluster.tick(60_000);
-    assert!(cluster.refresh_if_stale() && !cluster.refresh_if_stale());
-    assert_eq!(cluster.localities.iter().flat_map(|p| &p.hosts).filter(|h| h.is_ejected()).count(), 0);
-}
-
-#[test]
-fn idle_host_that_keeps_answering_500_gets_only_an_even_share() {
-    let cluster = build(&["DE"], &[xds::at("aws/eu-central-1", "DE", 10_000, &[address(10), address(11)])]);
-    let rules = model::Ejection { consecutive_5xx: None, ..cluster.spec.ejection.clone().unwrap() };
-    let hosts = &cluster.localities[0].hosts;
-    hosts[0].enter();
-    let picks_after = |outcome, times| {
-        (0..times).for_each(|_| assert!(!hosts[1].record(outcome, &rules, 1)));
-        let picked = (0..2_000).map(|_| cluster.pick(&TriedUpstreams::default()).unwrap().1);
-        picked.filter(|host| host.address == hosts[1].address).count()
-    };
-    assert_eq!(picks_after(Outcome::ServerError, 4), 2_000, "a broken page causes a few errors anywhere");
-    let picks = picks_after(Outcome::ServerError, 1);
-    assert!((800..1_200).contains(&picks), "{picks} of 2,000");
-    assert_eq!(picks_after(Outcome::Good, 1), 2_000);
-}
-
-/// Two hosts are ejected, and three requests wait for the third, which usually responds in `response_ms`.
-fn waiting_for_the_last_host(response_ms: u64, standby: &[SocketAddr]) -> Cluster {
-    let main = xds::at("aws/eu-central-1", "DE", 10_000, &[address(10), address(11), address(12)]);
-    let ring = xds::TestLocality { priority: 1, ..xds::at("azure/westeurope", "NL", 10_000, standby) };
-    let cluster = build(&["DE", "NL"], &[main, ring]);
-    let hang = &cluster.localities[0].hang;
-    (0..100).for_each(|_| hang.answered(0, response_ms));
-    eject(&cluster, |port| port == 10 || port == 11);
-    for _ in 0..3 {
-        hang.begin(1);
-        cluster.localities[0].hosts[2].enter();
-    }
-    cluster
-}
-
-fn ejected_after_tick(cluster: &Cluster, now_ms: u64) -> usize {
-    cluster.tick(now_ms);
-    cluster.localities.iter().flat_map(|l| &l.hosts).filter(|host| host.is_ejected()).count()
-}
-
-#[test]
-fn ejections_are_short_while_the_remaining_host_hangs() {
-    let cluster = waiting_for_the_last_host(15, &[]);
-    assert_eq!(ejected_after_tick(&cluster, 400), 2);
-    assert_eq!(ejected_after_tick(&cluster, 600), 0);
-}
-
-#[test]
-fn ejections_for_timeouts_last_while_the_remaining_host_hangs() {
-    let cluster = waiting_for_the_last_host(15, &[address(20)]);
-    let rules = cluster.spec.ejection.clone().unwrap();
-    for _ in 0..3 {
-        cluster.localities[1].hosts[0].record(Outcome::NoResponse, &rules, 1);
-    }
-    assert_eq!(ejected_after_tick(&cluster, 3_000), 1);
-    assert!(cluster.localities[1].hosts[0].is_ejected());
-}
-
-#[test]
-fn ejections_last_if_the_service_is_usually_slow_or_has_a_standby() {
-    assert_eq!(ejected_after_tick(&waiting_for_the_last_host(5_000, &[]), 3_000), 2);
-    assert_eq!(ejected_after_tick(&waiting_for_the_last_host(15, &[address(20)]), 3_000), 2);
-}
-
-#[test]
 fn pick_fails_when_no_endpoint_is_permitted() {
     let cluster = build(&["DE"], &[xds::at("gcp/europe-west1", "BE", 10_000, &[address(1)])]);
-    assert_eq!(cluster.pick(&TriedUpstreams::default()).unwrap_err(), PickError::Empty);
+    assert_eq!(pick(&cluster, &TriedUpstreams::default()).unwrap_err(), PickError::Empty);
     assert_eq!(cluster.forbidden, 1);
     let nowhere = build(&["DE"], &[xds::at("gcp/europe-west1", "", 10_000, &[address(1)])]);
-    let error = nowhere.pick(&TriedUpstreams::default()).unwrap_err();
+    let error = pick(&nowhere, &TriedUpstreams::default()).unwrap_err();
     assert_eq!(error, PickError::Empty, "an endpoint without a jurisdiction is not permitted");
 }
 
@@ -281,11 +198,11 @@ fn draining_endpoints_are_counted_but_never_picked() {
     eject(&cluster, |port| port == 1);
     let tried = TriedUpstreams { hosts: vec![address(1)], ..TriedUpstreams::default() };
     for tried in [TriedUpstreams::default(), tried] {
-        let (_, host) = cluster.pick(&tried).unwrap();
+        let Picked { host, .. } = pick(&cluster, &tried).unwrap();
         assert_eq!(host.address.port(), 1, "fail-open never picks a draining endpoint");
     }
     let alone = build(&["NL"], &all[1..]);
-    assert_eq!(alone.pick(&TriedUpstreams::default()).map(drop), Err(PickError::Empty));
+    assert_eq!(pick(&alone, &TriedUpstreams::default()).map(drop), Err(PickError::Empty));
     // Other health statuses are still rejected, since partial support would mislead.
     mixed.endpoints[0].lb_endpoints[0].health_status = 2;
     assert!(model::assignment(EU, &mixed.encode_to_vec()).unwrap_err().to_string().contains("has a health status"));
@@ -297,7 +214,7 @@ fn hosts_are_picked_by_their_weights() {
     weighted.endpoints[0].lb_endpoints[1].load_balancing_weight.get_or_insert_default().value = 9;
     let cluster = build_from(&["DE"], &weighted);
     let light =
-        || (0..10_000).filter(|_| cluster.pick(&TriedUpstreams::default()).unwrap().1.address.port() == 1).count();
+        || (0..10_000).filter(|_| pick(&cluster, &TriedUpstreams::default()).unwrap().host.address.port() == 1).count();
     assert!((700..1_300).contains(&light()), "ten standard deviations");
     eject(&cluster, |port| port == 2);
     assert_eq!(light(), 10_000);
@@ -335,7 +252,7 @@ fn ever_picked(cluster: &Cluster, ejections: &[bool]) -> BTreeSet<u16> {
         for _ in 0..20 {
             let mut tried = TriedUpstreams::default();
             for _ in 0..6 {
-                let Ok((locality, host)) = cluster.pick(&tried) else { break };
+                let Ok(Picked { locality, host, .. }) = pick(cluster, &tried) else { break };
                 picked.insert(host.address.port());
                 tried.hosts.push(host.address);
                 tried.providers.push(Arc::clone(&cluster.localities[locality].provider));
@@ -382,13 +299,13 @@ fn retry_prefers_another_provider_then_another_endpoint_then_any() {
     let cluster = build(&["DE", "NL"], &localities);
     for _ in 0..50 {
         let mut tried = TriedUpstreams { hosts: vec![address(1)], providers: vec!["aws".into()] };
-        let (_, host) = cluster.pick(&tried).unwrap();
+        let Picked { host, .. } = pick(&cluster, &tried).unwrap();
         assert_eq!(host.address, address(5), "another provider is preferred, even in a spill ring");
         tried.hosts.push(address(5));
         tried.providers.push("gcp".into());
-        assert!([address(2), address(3)].contains(&cluster.pick(&tried).unwrap().1.address), "another endpoint");
+        assert!([address(2), address(3)].contains(&pick(&cluster, &tried).unwrap().host.address), "another endpoint");
         tried.hosts.extend([address(2), address(3)]);
-        assert!(cluster.pick(&tried).is_ok(), "any");
+        assert!(pick(&cluster, &tried).is_ok(), "any");
     }
 }
 
@@ -460,25 +377,7 @@ fn reweight_swaps_one_cluster_and_keeps_host_state() {
     assert!(!Arc::ptr_eq(&eu, &now));
     let known = &now.localities[0].hosts[0];
     assert!(known.is_ejected() && known.in_flight() == 1, "an ejected host stays ejected");
-    assert_eq!(now.pick(&TriedUpstreams::default()).unwrap().1.address, address(2));
-}
-
-#[test]
-fn ejection_marks_only_its_cluster_until_the_host_is_readmitted() {
-    let shared = shared();
-    let _state = eu_state(&shared);
-    let eu = shared.cluster(EU).unwrap();
-    let host = &eu.localities[0].hosts[0];
-    eject(&eu, |port| port == 1);
-    shared.on_ejected(address(1));
-    assert_eq!(shared.take_ejections(), BTreeSet::from([EU.to_owned()]));
-    let mut upkeep = Upkeep::default();
-    upkeep.tick(&shared, 2);
-    assert!(host.is_ejected());
-    assert_eq!(shared.take_ejections(), BTreeSet::from([EU.to_owned()]), "its turn marks the cluster again");
-    upkeep.tick(&shared, 60_000);
-    assert!(!host.is_ejected());
-    assert!(shared.take_ejections().is_empty());
+    assert_eq!(pick(&now, &TriedUpstreams::default()).unwrap().host.address, address(2));
 }
 
 #[test]
@@ -509,7 +408,7 @@ fn bad_resource_keeps_last_good_version_and_others_apply() {
     let error = apply(&mut state, &shared, TypeUrl::Eds, &[newer(US, &bad), newer(EU, &good)]).unwrap_err();
     assert!(error.to_string().contains("is in DE; class `payroll/us` is permitted in US only"), "{error}");
     assert!(Arc::ptr_eq(&us, &table.clusters[US].load_full()));
-    assert_eq!(table.clusters[EU].load().pick(&TriedUpstreams::default()).unwrap().1.address, address(3));
+    assert_eq!(pick(&table.clusters[EU].load(), &TriedUpstreams::default()).unwrap().host.address, address(3));
     let versions =
         |known: &BTreeMap<TypeUrl, BTreeMap<String, String>>| [EU, US].map(|name| known[&TypeUrl::Eds][name].clone());
     assert_eq!([versions(&known), versions(&state.known())], [["1", "1"], ["2", "1"]]);
@@ -524,7 +423,7 @@ fn a_removed_assignment_or_route_that_is_still_wanted_is_kept() {
         state.commit(change, &shared);
     }
     assert!(state.is_complete());
-    assert!(shared.table.load().clusters[EU].load().pick(&TriedUpstreams::default()).is_ok());
+    assert!(pick(&shared.table.load().clusters[EU].load(), &TriedUpstreams::default()).is_ok());
     let change = state.validate(TypeUrl::Cds, &[], &[US.to_owned()]);
     state.commit(change, &shared);
     assert!(!shared.table.load().clusters.contains_key(US));

@@ -1,4 +1,4 @@
-//! Load balancing: locality weights, endpoint selection and outlier ejection.
+//! Load balancing: locality weights, endpoint selection, and the verdicts that keep requests from failing places.
 //!
 //! Candidates are filtered by the class's permitted countries when the cluster is built, so no retry, spill or
 //! fail-open can reach beyond them.
@@ -7,16 +7,17 @@ mod affinity;
 mod backends;
 mod cluster;
 mod error_budget;
-mod hang;
 mod host;
+mod pick;
 mod sequence;
-mod shared_health;
+mod verdicts;
 
 pub(crate) use backends::pick_cluster;
-pub(crate) use cluster::{Cluster, ClusterRuntime, PickError, TriedUpstreams};
-pub(crate) use host::{Host, Outcome};
+pub(crate) use cluster::{Cluster, ClusterRuntime};
+pub(crate) use host::Host;
+pub(crate) use pick::{PickError, Picked, TriedUpstreams};
 pub(crate) use sequence::Sequence;
-pub(crate) use shared_health::SharedHealth;
+pub(crate) use verdicts::Judges;
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};

@@ -42,8 +42,6 @@ pub(crate) struct Assignment {
     pub(crate) localities: Vec<Locality>,
     /// Parts per million of requests to refuse.
     pub(crate) shed_ppm: u32,
-    /// Envoy's overprovisioning factor, in percent: 140 keeps the full weight until 2/7 of the hosts are ejected.
-    pub(crate) overprovisioning: u32,
     /// The names that addresses were resolved from, for SNI.
     pub(crate) hostnames: BTreeMap<SocketAddr, String>,
     /// The endpoints that the servers have found down. None of them gets new requests.
@@ -72,8 +70,6 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Invalid
         next_priority = next_priority.max(locality.priority + 1);
     }
     let policy = message.policy.unwrap_or_default();
-    // 140 is Envoy's default.
-    let overprovisioning = policy.overprovisioning_factor.map_or(140, |v| v.value).clamp(100, 10_000);
     let mut shed_ppm = 0_u32;
     for drop in &policy.drop_overloads {
         let Some(share) = &drop.drop_percentage else { continue };
@@ -97,7 +93,7 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Invalid
     let hostnames =
         message.endpoints.iter().flat_map(|locality| &locality.lb_endpoints).filter_map(address_and_hostname).collect();
     let down = message.endpoints.iter().flat_map(down_endpoints).collect();
-    Ok(Assignment { localities, shed_ppm, overprovisioning, hostnames, down })
+    Ok(Assignment { localities, shed_ppm, hostnames, down })
 }
 
 fn down_endpoints(locality: &LocalityLbEndpoints) -> Vec<SocketAddr> {

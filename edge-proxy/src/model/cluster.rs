@@ -16,21 +16,25 @@ use envoy_types::pb::google::protobuf::{UInt32Value, Value, value::Kind};
 use prost::Name;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tidegate_balance::Rules;
 use tidegate_identity::traffic::BackendTls;
 use tidegate_proto::{metadata, secrets};
 
 /// Outlier ejection settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Ejection {
-    /// Consecutive 5xx responses that eject a host. `None` disables this.
-    pub(crate) consecutive_5xx: Option<u32>,
-    /// Consecutive 502 to 504 responses or connection failures that eject a host.
-    pub(crate) consecutive_gateway: Option<u32>,
-    /// If false, a response of any status counts as a success.
-    pub(crate) counts_responses: bool,
-    pub(crate) interval: Duration,
-    pub(crate) base: Duration,
-    pub(crate) max_duration: Duration,
+    pub(crate) rules: Rules,
+    pub(crate) statuses: CountedStatuses,
+}
+
+/// The error responses that count against an endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CountedStatuses {
+    None,
+    /// 502 to 504, as far as they are unusual.
+    Gateway,
+    /// Every 5xx, whoever asked for whatever.
+    All,
 }
 
 /// How many retries may be in flight.
@@ -115,7 +119,7 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, InvalidRe
         idle_timeout,
         streams_max: value_or(streams.and_then(|thresholds| thresholds.max_requests), 1024),
         connect_timeout: connect_timeout(&cluster),
-        ejection: cluster.outlier_detection.as_ref().map(ejection),
+        ejection: cluster.outlier_detection.as_ref().and_then(ejection),
         requests_max,
         per_host_max,
         budget,
@@ -192,7 +196,7 @@ fn value_or(wrapper: Option<UInt32Value>, default: u32) -> u32 {
     wrapper.map_or(default, |wrapper| wrapper.value)
 }
 
-fn ejection(config: &OutlierDetection) -> Ejection {
+fn ejection(config: &OutlierDetection) -> Option<Ejection> {
     // A rule is off if its enforcement percentage or its threshold is 0. Envoy's default threshold is 5.
     let rule = |enforcing: u32, threshold: Option<UInt32Value>| {
         let count = value_or(threshold, 5);
@@ -205,14 +209,15 @@ fn ejection(config: &OutlierDetection) -> Ejection {
     } else {
         rule(enforcing_gateway, config.consecutive_gateway_failure)
     };
-    Ejection {
-        consecutive_5xx: rule(value_or(config.enforcing_consecutive_5xx, 100), config.consecutive_5xx),
-        consecutive_gateway,
-        counts_responses: !config.split_external_local_origin_errors,
-        interval: duration(config.interval.as_ref()).filter(|d| !d.is_zero()).unwrap_or(Duration::from_secs(10)),
-        base,
-        max_duration: duration(config.max_ejection_time.as_ref()).unwrap_or(Duration::from_secs(300)).max(base),
-    }
+    let consecutive_5xx = rule(value_or(config.enforcing_consecutive_5xx, 100), config.consecutive_5xx);
+    let statuses = match consecutive_5xx {
+        _ if config.split_external_local_origin_errors => CountedStatuses::None,
+        Some(_) => CountedStatuses::All,
+        None => CountedStatuses::Gateway,
+    };
+    let wait_max = duration(config.max_ejection_time.as_ref()).unwrap_or(Duration::from_secs(300)).max(base);
+    let rules = Rules { failures: consecutive_gateway.or(consecutive_5xx)?, wait_min: base, wait_max };
+    Some(Ejection { rules, statuses })
 }
 
 /// The limits that a cluster's circuit breakers set at the default priority.

@@ -26,7 +26,7 @@ mod tokens;
 pub(crate) use assignment::Locality;
 pub(crate) use assignment::{Assignment, assignment};
 pub(crate) use backends::WeightedCluster;
-pub(crate) use cluster::{ClusterSpec, Ejection, RetryBudget, cluster};
+pub(crate) use cluster::{ClusterSpec, CountedStatuses, RetryBudget, cluster};
 pub(crate) use edits::{Affinity, Redirect};
 pub(crate) use extension::token_extension;
 pub(crate) use field_name::FieldName;

@@ -2,18 +2,22 @@
 
 use super::LocalReply;
 use crate::access_log::Destination;
-use crate::balance::{Cluster, ClusterRuntime, Host, Outcome, TriedUpstreams};
+use crate::balance::{Cluster, ClusterRuntime, Host, Picked, TriedUpstreams};
 use crate::metrics::RegionMeters;
+use crate::model::CountedStatuses;
 use crate::shared::Shared;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
+use tidegate_balance::{Access, Aspect, Failure, Judge, Request, Rules};
 
 /// How often an open request or session checks that its backend is still permitted, and not down.
 pub(crate) const BACKEND_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A stream is closed once its endpoint has been down and silent for this long. A shorter pause, such as a restart or one
 /// blocked worker, leaves it open.
 const DEAD_AFTER: Duration = Duration::from_secs(4);
+/// An overdue read is sent elsewhere only after this long. A shorter pause ends by itself, and the read then runs once.
+const RESEND_AFTER: Duration = Duration::from_secs(4);
 
 /// Counts a request or stream against its cluster's circuit breaker until dropped.
 pub(crate) struct Admission {
@@ -78,42 +82,56 @@ pub(crate) struct Attempt {
     permit: Option<RetryPermit>,
     stream: bool,
     pub(crate) began_ms: u64,
+    request: Request,
+    is_last_resort: bool,
     /// When the request was fully sent.
     sent_ms: Option<u64>,
-    /// Time from `sent_ms` to the response headers. `None` if either did not happen, or this process stalled.
-    took_ms: Option<u64>,
-    /// Still waiting for the response headers.
-    waiting: bool,
+    /// When the response's headers arrived.
+    answered_ms: Option<u64>,
+    /// It has waited longer for them than is usual for its kind. The judge then counts no other failure of it.
+    is_overdue: bool,
     /// `UNSET`, `GOOD` or `FAILED`. The last write wins.
     result: AtomicU8,
 }
 
 impl Attempt {
-    pub(crate) fn begin(
+    /// Picks an endpoint of `cluster` with `pick`, which is given the time.
+    pub(crate) fn begin<E>(
         shared: &Shared,
         cluster: Arc<Cluster>,
-        locality: usize,
-        host: Arc<Host>,
+        request: Request,
         stream: bool,
         permit: Option<RetryPermit>,
-    ) -> Self {
+        pick: impl FnOnce(&Cluster, Duration) -> Result<Picked, E>,
+    ) -> Result<Self, E> {
+        let began_ms = shared.now_ms();
+        let Picked { locality, host, is_last_resort, detour } = pick(&cluster, Duration::from_millis(began_ms))?;
         host.enter();
         cluster.localities[locality].meters.enter(stream);
         cluster.localities[locality].load.begin(&host.load);
-        let began_ms = shared.now_ms();
-        cluster.localities[locality].hang.begin(began_ms);
-        Self {
+        if let Some(aspect) = detour {
+            let verdict = match aspect {
+                Aspect::Connections => "connections",
+                Aspect::Reads => "reads",
+                Aspect::Writes => "writes",
+            };
+            let labels = [cluster.spec.class.as_str(), &cluster.localities[locality].region, verdict];
+            shared.metrics.detours.with_label_values(&labels).inc();
+        }
+        Ok(Self {
             cluster,
             locality,
             host,
             permit,
             stream,
             began_ms,
+            request,
+            is_last_resort,
             sent_ms: None,
-            took_ms: None,
-            waiting: true,
+            answered_ms: None,
+            is_overdue: false,
             result: AtomicU8::new(UNSET),
-        }
+        })
     }
 
     pub(crate) fn meters(&self) -> &Arc<RegionMeters> {
@@ -136,17 +154,7 @@ impl Attempt {
     }
 
     pub(crate) fn headers_received(&mut self, shared: &Shared) {
-        if self.waiting {
-            self.waiting = false;
-            let detector = &self.cluster.localities[self.locality].hang;
-            let now_ms = shared.now_ms();
-            self.took_ms = match self.sent_ms {
-                Some(sent_ms) if shared.stall.counts(self.began_ms, now_ms) => Some(now_ms.saturating_sub(sent_ms)),
-                Some(_) | None => None,
-            };
-            detector.answered(self.began_ms, now_ms);
-            detector.end();
-        }
+        self.answered_ms.get_or_insert_with(|| shared.now_ms());
     }
 
     pub(crate) fn take_permit(&mut self) -> Option<RetryPermit> {
@@ -168,51 +176,128 @@ impl Attempt {
             && shared.cluster(&self.cluster.spec.name).is_some_and(|latest| latest.down_time(&self.host) >= DEAD_AFTER)
     }
 
-    /// Records response headers that are no failure. They do not yet reset the endpoint's consecutive failures, or one
-    /// that breaks off every body would never be ejected.
-    pub(crate) fn began_well(&self) {
-        self.result.store(GOOD, Ordering::Relaxed);
-        if let Some(took_ms) = self.took_ms {
-            self.cluster.localities[self.locality].load.answered(&self.host.load, took_ms);
+    /// Counts the attempt against its endpoint once it has waited longer than is usual for its kind.
+    pub(crate) fn check_overdue(&mut self, shared: &Shared) {
+        let now_ms = shared.now_ms();
+        if self.is_overdue || self.stream || self.answered_ms.is_some() || !shared.stall.counts(self.began_ms, now_ms) {
+            return;
         }
+        let deadline = self.cluster.judge(|judge| judge.deadline(self.request.kind));
+        self.is_overdue = deadline.is_some_and(|deadline| self.waited(now_ms) >= deadline);
+        if self.is_overdue {
+            self.accuse(shared, Failure::Overdue);
+        }
+    }
+
+    /// Whether an overdue read waits in vain, and another endpoint could answer it. A slow answer alone never shows
+    /// that: it takes a verdict of this proxy or of the probers.
+    pub(crate) fn is_stuck(&self, shared: &Shared) -> bool {
+        if !self.is_overdue || self.waited(shared.now_ms()) < RESEND_AFTER {
+            return false;
+        }
+        let Some(latest) = shared.cluster(&self.cluster.spec.name) else { return false };
+        let is_down = !latest.down_time(&self.host).is_zero();
+        let is_hopeless = |judge: &mut Judge| {
+            let has_verdict = is_down || judge.verdict(self.host.place, Access::Read).is_some();
+            has_verdict && !judge.has_answered_since(&self.judged())
+        };
+        latest.judge(is_hopeless) && latest.has_alternative(&self.host)
+    }
+
+    /// Records that nobody waits for the response any more. Returns whether it was overdue, which makes it a failure.
+    pub(crate) fn abandoned(&mut self, shared: &Shared) -> bool {
+        self.check_overdue(shared);
+        if self.is_overdue {
+            self.failed(shared, Failure::Overdue);
+        }
+        self.is_overdue
+    }
+
+    /// Records response headers that are no failure. They do not yet vouch for the endpoint, or one that breaks off every
+    /// body would never be left.
+    pub(crate) fn began_well(&self, shared: &Shared) {
+        self.result.store(GOOD, Ordering::Relaxed);
+        if let Some(answered_ms) = self.answered_ms
+            && let Some(sent_ms) = self.sent_ms
+            && shared.stall.counts(self.began_ms, answered_ms)
+        {
+            self.cluster.localities[self.locality].load.answered(&self.host.load, answered_ms.saturating_sub(sent_ms));
+        }
+    }
+
+    pub(crate) fn succeeded(&self, shared: &Shared) {
+        self.result.store(GOOD, Ordering::Relaxed);
+        self.host.set_failed(false);
+        self.report(shared, |judge, _, now_ms| {
+            let waited = self.waited(now_ms);
+            if self.is_overdue {
+                judge.answered_late(&self.judged(), waited);
+            } else {
+                judge.answered(&self.judged(), waited, Duration::from_millis(now_ms));
+            }
+        });
+    }
+
+    /// Records a response with a status of 500 or more.
+    pub(crate) fn got_error(&self, shared: &Shared, status: u16) {
+        let failure = match self.cluster.spec.ejection.as_ref().map(|ejection| ejection.statuses) {
+            Some(CountedStatuses::All) => Some(Failure::Declared),
+            Some(CountedStatuses::Gateway) if (502..=504).contains(&status) => Some(Failure::Broken),
+            Some(CountedStatuses::Gateway | CountedStatuses::None) | None => None,
+        };
+        self.ended_badly(shared, failure);
     }
 
     /// Records that the backend sent no complete response.
-    pub(crate) fn failed(&self, shared: &Shared) {
-        self.ended(shared, Outcome::NoResponse);
+    pub(crate) fn failed(&self, shared: &Shared, failure: Failure) {
         self.meters().failed.inc();
+        self.ended_badly(shared, Some(failure));
     }
 
-    /// Records the outcome for the endpoint. It does not count towards ejection if this process stalled meanwhile.
-    pub(crate) fn ended(&self, shared: &Shared, outcome: Outcome) {
-        self.result.store(if outcome == Outcome::Good { GOOD } else { FAILED }, Ordering::Relaxed);
-        let Some(rules) = &self.cluster.spec.ejection else { return };
+    fn ended_badly(&self, shared: &Shared, failure: Option<Failure>) {
+        self.result.store(FAILED, Ordering::Relaxed);
+        self.host.set_failed(true);
+        if self.is_overdue {
+            self.report(shared, |judge, _, now_ms| judge.gave_up(&self.judged(), self.waited(now_ms)));
+        } else if let Some(failure) = failure {
+            self.accuse(shared, failure);
+        }
+    }
+
+    fn accuse(&self, shared: &Shared, failure: Failure) {
+        self.report(shared, |judge, rules, now_ms| {
+            judge.failed(&self.judged(), failure, rules, Duration::from_millis(now_ms))
+        });
+    }
+
+    /// Tells the judge, unless this process stalled meanwhile. The result then says nothing about the endpoint.
+    fn report(&self, shared: &Shared, tell: impl FnOnce(&mut Judge, &Rules, u64)) {
+        let Some(ejection) = &self.cluster.spec.ejection else { return };
         let now_ms = shared.now_ms();
-        if !shared.stall.counts(self.began_ms, now_ms) {
-            return;
+        if shared.stall.counts(self.began_ms, now_ms) && !self.host.is_retired() {
+            self.cluster.judge(|judge| tell(judge, &ejection.rules, now_ms));
         }
-        let caused_ejection = self.host.record(outcome, rules, now_ms);
-        if !caused_ejection {
-            return;
+    }
+
+    /// How long the backend has taken for its headers, or has had for them until `now_ms`. An upload does not count.
+    fn waited(&self, now_ms: u64) -> Duration {
+        let until_ms = self.answered_ms.unwrap_or(now_ms);
+        Duration::from_millis(self.sent_ms.map_or(0, |sent_ms| until_ms.saturating_sub(sent_ms)))
+    }
+
+    fn judged(&self) -> tidegate_balance::Attempt {
+        tidegate_balance::Attempt {
+            request: self.request,
+            place: self.host.place,
+            sent: Duration::from_millis(self.sent_ms.unwrap_or(self.began_ms)),
+            is_last_resort: self.is_last_resort,
         }
-        self.meters().ejections.inc();
-        let locality = &self.cluster.localities[self.locality];
-        let class = &self.cluster.spec.class;
-        let region = &locality.region;
-        let endpoint = self.host.address;
-        tracing::warn!(%class, %region, %endpoint, "endpoint ejected after consecutive failures");
-        self.meters().set_ejected(locality.hosts.iter().filter(|h| h.is_ejected()).count());
-        self.cluster.refresh();
-        shared.on_ejected(endpoint);
     }
 }
 
 impl Drop for Attempt {
     fn drop(&mut self) {
         self.host.leave();
-        if self.waiting {
-            self.cluster.localities[self.locality].hang.end();
-        }
         self.meters().leave(self.stream);
         let result = self.result.load(Ordering::Relaxed);
         let is_good = if result == UNSET { None } else { Some(result == GOOD) };

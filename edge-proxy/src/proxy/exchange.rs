@@ -4,7 +4,7 @@
 //! Pingora has no call that flushes an unfinished HTTP/1 response with a `Content-Length`. Reading from the client does
 //! that, so up to 16 KiB of such a response wait while the backend holds up the upload.
 
-use super::attempt::{Attempt, BACKEND_CHECK_INTERVAL};
+use super::attempt::{Attempt, BACKEND_CHECK_INTERVAL, RetryPermit};
 use super::blame::{self, Blame};
 use super::{headers, http1_write, record};
 use crate::added_headers::AddedHeaders;
@@ -42,6 +42,8 @@ pub(super) enum Stop {
     EndpointDown,
     /// The route's timeout expired.
     Deadline,
+    /// The request is overdue at a failing endpoint, and will be sent elsewhere.
+    Stuck,
     Backend(Failure),
 }
 
@@ -54,7 +56,7 @@ impl Stop {
             Self::Idle => reason::IDLE_TIMEOUT,
             Self::Forbidden => reason::DRAINED,
             Self::EndpointDown => reason::ENDPOINT_DOWN,
-            Self::Deadline | Self::Backend(Failure::PerTryTimeout) => reason::TIMEOUT,
+            Self::Deadline | Self::Stuck | Self::Backend(Failure::PerTryTimeout) => reason::TIMEOUT,
             Self::Backend(Failure::Connect | Failure::Reset | Failure::Status(_)) => reason::BACKEND_RESET,
         }
     }
@@ -90,6 +92,10 @@ pub(super) struct Exchange<'a> {
     last_silence: Duration,
     last_upload: Instant,
     next_backend_check: Instant,
+    /// Whether the request could still be retried if its connection were reset.
+    pub(super) may_resend: bool,
+    /// The retry that was reserved before the exchange stopped with [`Stop::Stuck`].
+    pub(super) resend_permit: Option<RetryPermit>,
     /// The `grpc-status` of the response's trailers.
     pub(super) grpc_status: Option<u32>,
 }
@@ -124,6 +130,8 @@ impl<'a> Exchange<'a> {
             last_silence: Duration::ZERO,
             last_upload: now,
             next_backend_check: now + BACKEND_CHECK_INTERVAL,
+            may_resend: false,
+            resend_permit: None,
             grpc_status: None,
         }
     }
@@ -316,6 +324,7 @@ impl<'a> Exchange<'a> {
         let now = Instant::now();
         let has_passed = |deadline: Option<Instant>| deadline.is_some_and(|deadline| now >= deadline);
         self.next_backend_check = now + BACKEND_CHECK_INTERVAL;
+        self.attempt.check_overdue(self.shared);
         if !self.attempt.is_permitted(self.shared) {
             Err(Stop::Forbidden)
         } else if self.may_be_reopened() && self.attempt.is_dead(self.shared, now - waiting_since) {
@@ -326,9 +335,21 @@ impl<'a> Exchange<'a> {
             Err(Stop::Backend(Failure::PerTryTimeout))
         } else if has_passed(idle_deadline) {
             Err(Stop::Idle)
+        } else if self.reserves_resend() {
+            Err(Stop::Stuck)
         } else {
             Ok(())
         }
+    }
+
+    /// Without a retry to spare, a stuck request keeps waiting, because its endpoint may still answer.
+    fn reserves_resend(&mut self) -> bool {
+        let is_repeatable = self.may_resend && !self.responding && !self.session.retry_buffer_truncated();
+        if !is_repeatable || !self.attempt.is_stuck(self.shared) {
+            return false;
+        }
+        self.resend_permit = RetryPermit::take(&self.attempt.cluster);
+        self.resend_permit.is_some()
     }
 
     /// Whether the response has begun, and its client can ask for it again. Some backends send the headers of a write,
@@ -368,6 +389,8 @@ impl<'a> Exchange<'a> {
             Ok(()) => {
                 self.upload = Upload::Sent;
                 self.attempt.sent(self.shared);
+                // Deadlines are whole seconds after this moment.
+                self.next_backend_check = now + BACKEND_CHECK_INTERVAL;
                 self.attempt_deadline = self.route.per_try_timeout.map(|limit| now + limit);
             }
             Err(error) => {

@@ -15,10 +15,11 @@ use super::cors;
 use super::exchange::{Exchange, STREAM_IDLE_MAX, Stop};
 use super::headers::{self, SessionKey};
 use super::http1_write;
+use super::judged;
 use super::private_connection::{self, PrivateConnection};
 use super::tunnel::Tunnel;
 use super::{Client, Ending, LocalReply, RequestContext};
-use crate::balance::{Cluster, Host, Outcome, PickError, TriedUpstreams, pick_cluster};
+use crate::balance::{Cluster, PickError, Picked, TriedUpstreams, pick_cluster};
 use crate::model::Forward;
 use crate::retry::{self, Failure};
 use crate::upstream::Upstream;
@@ -28,6 +29,7 @@ use pingora::protocols::Stream;
 use pingora::protocols::http::ServerSession;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_balance::{self as balance, Request};
 use tidegate_proto::reason;
 use tokio::time::Instant;
 
@@ -122,8 +124,10 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         // The rules may have changed while the client's body was awaited.
         let has_waited = expects_continue || self.whole_body.is_some();
         let mut cluster = if has_waited { self.cluster()? } else { Arc::clone(&admission.cluster) };
+        let session_key = self.session_key.as_ref().map(|key| key.value.as_slice());
+        let request = judged::request(session.req_header(), session_key, self.context.client_address);
         loop {
-            let mut attempt = self.pick(cluster)?;
+            let mut attempt = self.begin_attempt(cluster, request)?;
             match self.attempt(session, &mut attempt).await? {
                 Step::Retry => cluster = self.cluster()?,
                 Step::Finished(ending) => return Ok(ending),
@@ -143,36 +147,42 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         })
     }
 
-    fn pick(&mut self, cluster: Arc<Cluster>) -> Result<Attempt, LocalReply> {
-        let shared = &self.client.shared;
-        let is_first_attempt = self.tried.hosts.is_empty();
-        let sticky = if is_first_attempt { self.pick_for_client(&cluster) } else { None };
-        let picked = match sticky {
-            Some(picked) => Ok(picked),
-            None => cluster.pick(&self.tried),
-        };
-        let (locality, host) = picked.map_err(|error| match error {
+    fn begin_attempt(&mut self, cluster: Arc<Cluster>, request: Request) -> Result<Attempt, LocalReply> {
+        let client = self.client;
+        let is_stream = self.route.is_stream;
+        let permit = self.permit.take();
+        let pick = |cluster: &Cluster, now| self.pick(cluster, &request, now);
+        Attempt::begin(&client.shared, cluster, request, is_stream, permit, pick).map_err(|error| match error {
             PickError::Empty => LocalReply::refusal(503, "no-place", "no permitted location can serve this class now"),
             PickError::Full => LocalReply::refusal(503, "overflow", "every backend is at its limit"),
-        })?;
+        })
+    }
+
+    fn pick(&mut self, cluster: &Cluster, request: &Request, now: Duration) -> Result<Picked, PickError> {
+        let is_first_attempt = self.tried.hosts.is_empty();
+        let sticky = if is_first_attempt { self.pick_for_client(cluster, request, now) } else { None };
+        let picked = match sticky {
+            Some(picked) => picked,
+            None => cluster.pick(request, &self.tried, now)?,
+        };
         if is_first_attempt {
-            cluster.localities[locality].meters.picked.inc();
+            cluster.localities[picked.locality].meters.picked.inc();
         }
-        Ok(Attempt::begin(shared, cluster, locality, host, self.route.is_stream, self.permit.take()))
+        Ok(picked)
     }
 
     /// The endpoint at which the client has signed in, or else the one of its session.
-    fn pick_for_client(&mut self, cluster: &Cluster) -> Option<(usize, Arc<Host>)> {
+    fn pick_for_client(&mut self, cluster: &Cluster, request: &Request, now: Duration) -> Option<Picked> {
         let may_be_signed_in = self.signs_in || !self.context.may_mix_users;
         if may_be_signed_in
             && let Some(kept) =
                 self.client.private_connection.take(self.context.client_address, cluster, &self.client.shared)
-            && let Some(locality) = cluster.serving_locality_of(&kept.host)
+            && let Some(locality) = cluster.serving_locality_of(&kept.host, request.access)
         {
             self.private_stream = Some(kept.stream);
-            return Some((locality, kept.host));
+            return Some(Picked::new(locality, kept.host));
         }
-        cluster.pick_for_session(&self.session_key.as_ref()?.value)
+        cluster.pick_for_session(&self.session_key.as_ref()?.value, request, now)
     }
 
     async fn connect(&mut self, attempt: &Attempt) -> Option<Upstream> {
@@ -206,13 +216,17 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         let Some(upstream) = self.connect(attempt).await else {
             return self.retry_or_fail(session, attempt, Failure::Connect);
         };
+        let is_retried = retry::may_retry(&session.req_header().method, self.route.retry_on, Failure::Reset);
+        let may_resend = is_retried && self.retries < self.route.retries;
         let mut exchange = Exchange::new(shared, self.route, session, attempt, upstream, self.deadline);
+        exchange.may_resend = may_resend;
         let head = exchange.send_request(&self.context.request_headers, self.whole_body.clone()).await;
         self.deadline = exchange.deadline;
         let (mut head, end) = match head {
             Ok(response) => response,
             Err(stop) => {
                 let reused = exchange.upstream.reused;
+                self.permit = exchange.resend_permit.take();
                 return self.no_response(session, attempt, stop, reused);
             }
         };
@@ -224,9 +238,9 @@ impl<'a, 'r> Forwarding<'a, 'r> {
             self.context.stream_began = Some(self.context.began.elapsed());
         }
         if status < 500 {
-            exchange.attempt.began_well();
+            exchange.attempt.began_well(shared);
             if !is_judged_at_end {
-                exchange.attempt.ended(shared, Outcome::Good);
+                exchange.attempt.succeeded(shared);
             }
             exchange.attempt.cluster.runtime.error_retries.request_succeeded();
         } else if self.record_failure_and_may_retry(exchange.session, exchange.attempt, Failure::Status(status)) {
@@ -250,10 +264,10 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         if status < 500 && (is_judged_at_end || !is_message_stream) {
             match relayed.map_err(|stop| exchange.blame(stop)) {
                 Err(Blame::Backend) => {
-                    exchange.attempt.failed(shared);
+                    exchange.attempt.failed(shared, balance::Failure::Broken);
                     self.context.is_broken_off = is_judged_at_end;
                 }
-                Ok(()) | Err(Blame::Other) if is_judged_at_end => exchange.attempt.ended(shared, Outcome::Good),
+                Ok(()) | Err(Blame::Other) if is_judged_at_end => exchange.attempt.succeeded(shared),
                 Ok(()) | Err(Blame::Other | Blame::Unknown) => {}
             }
         }
@@ -284,7 +298,16 @@ impl<'a, 'r> Forwarding<'a, 'r> {
     ) -> Result<Step, LocalReply> {
         let is_repeatable = retry::is_safe(&session.req_header().method) && !session.retry_buffer_truncated();
         match stop {
-            Stop::Client | Stop::EndpointDown => Ok(Step::Finished(Ending::Aborted(stop.reason()))),
+            Stop::Client | Stop::EndpointDown => {
+                self.context.is_broken_off = attempt.abandoned(&self.client.shared);
+                Ok(Step::Finished(Ending::Aborted(stop.reason())))
+            }
+            Stop::Stuck => {
+                attempt.abandoned(&self.client.shared);
+                attempt.add_to(&mut self.tried);
+                self.count_retry("overdue");
+                Ok(Step::Retry)
+            }
             Stop::MalformedBody => {
                 // The rest of the body must not be read as another request.
                 session.set_keepalive(None);
@@ -296,7 +319,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
             Stop::Idle => Err(LocalReply::failure(408, stop.reason(), "the request body did not arrive in time")),
             Stop::Forbidden => Err(LocalReply::refusal(503, "no-place", "the backend's region is no longer permitted")),
             Stop::Deadline => {
-                attempt.failed(&self.client.shared);
+                attempt.failed(&self.client.shared, balance::Failure::Broken);
                 Err(LocalReply::failure(504, stop.reason(), "the backend timed out"))
             }
             // A pooled connection that the backend had closed says nothing about its health.
@@ -329,10 +352,12 @@ impl<'a, 'r> Forwarding<'a, 'r> {
 
     /// Records a failed attempt and returns whether to retry.
     fn record_failure_and_may_retry(&mut self, session: &ServerSession, attempt: &Attempt, failure: Failure) -> bool {
+        let shared = &self.client.shared;
         match failure {
-            Failure::Status(502..=504) => attempt.ended(&self.client.shared, Outcome::Gateway),
-            Failure::Status(_) => attempt.ended(&self.client.shared, Outcome::ServerError),
-            Failure::Connect | Failure::Reset | Failure::PerTryTimeout => attempt.failed(&self.client.shared),
+            Failure::Status(status) => attempt.got_error(shared, status),
+            Failure::Connect => attempt.failed(shared, balance::Failure::Refused),
+            Failure::Reset => attempt.failed(shared, balance::Failure::Broken),
+            Failure::PerTryTimeout => attempt.failed(shared, balance::Failure::Declared),
         }
         // The body can be resent only if all of it was buffered.
         let is_allowed = retry::may_retry(&session.req_header().method, self.route.retry_on, failure);
@@ -361,15 +386,19 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         }
         let Some(permit) = RetryPermit::take(cluster) else { return denied("budget") };
         self.permit = Some(permit);
-        self.retries += 1;
         let kind = match failure {
             Failure::Connect => "connect",
             Failure::Reset => "reset",
             Failure::PerTryTimeout => "per_try_timeout",
             Failure::Status(_) => "status",
         };
-        metrics.retries.with_label_values(&[class, kind]).inc();
+        self.count_retry(kind);
         true
+    }
+
+    fn count_retry(&mut self, kind: &str) {
+        self.retries += 1;
+        self.client.shared.metrics.retries.with_label_values(&[self.route.class.as_str(), kind]).inc();
     }
 }
 

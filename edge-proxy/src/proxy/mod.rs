@@ -12,6 +12,7 @@ mod exchange;
 mod forward;
 mod headers;
 mod http1_write;
+mod judged;
 mod limits;
 pub(crate) mod pipe;
 mod private_connection;
@@ -89,7 +90,7 @@ struct RequestContext<'a> {
     destination: Option<Destination>,
     /// Why the edge responded in place of a backend.
     reason: Option<&'static str>,
-    /// The backend began a response that is no stream, and then closed the connection or hung.
+    /// The backend cut a response that is no stream, or kept its client waiting until it left.
     is_broken_off: bool,
     /// If the response is a stream, the time until its headers arrived.
     stream_began: Option<Duration>,

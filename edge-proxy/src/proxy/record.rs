@@ -31,12 +31,12 @@ impl Client {
             Some(destination) => destination.finished().statuses.add(status),
             None => self.shared.metrics.client_requests.own_statuses.add(status),
         }
-        // As in Envoy, a request whose client left before any response neither succeeds nor fails.
-        if status != 0 && action.and_then(Action::class).is_some() {
+        // A request whose client left before any response neither succeeds nor fails, unless it was overdue.
+        if (status != 0 || context.is_broken_off) && action.and_then(Action::class).is_some() {
             // The duration of a stream is how long its client stayed, which is not latency.
             let is_timed = matches!(action, Some(Action::Forward(route)) if !route.is_for_streams());
             let latency = context.stream_began.unwrap_or(took);
-            let took = if is_timed && context.reason.is_none() { Some(latency) } else { None };
+            let took = if is_timed && status != 0 && context.reason.is_none() { Some(latency) } else { None };
             let is_grpc_failure =
                 is_grpc(session.req_header()) && stated_grpc_status(session, context).is_some_and(is_server_fault);
             let is_failed = status >= 500 || is_grpc_failure || context.is_broken_off;

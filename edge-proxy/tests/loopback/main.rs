@@ -7,6 +7,7 @@ mod backend_failures;
 mod control;
 mod databases;
 mod dead_endpoints;
+mod hangs;
 mod lifecycle;
 mod requests;
 mod unfinished_responses;
