@@ -26,7 +26,7 @@ impl Aspect {
         }
     }
 
-    /// The aspects that a request's answer vouches for.
+    /// The aspects that a request's answer shows to work.
     fn tested_by(access: Access) -> [Self; 2] {
         [Self::Connections, Self::of(access)]
     }

@@ -89,7 +89,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Whether it counts in full, whatever the request and whoever sent it.
+    /// Whether it counts in full, for any kind and any client.
     pub(crate) fn is_certain(self) -> bool {
         matches!(self, Self::Refused | Self::Declared)
     }

@@ -33,7 +33,7 @@ pub(crate) enum CountedStatuses {
     None,
     /// 502 to 504, as far as they are unusual.
     Gateway,
-    /// Every 5xx, whoever asked for whatever.
+    /// Every 5xx, for any kind of request and any client.
     All,
 }
 

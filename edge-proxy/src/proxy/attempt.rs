@@ -213,7 +213,7 @@ impl Attempt {
         self.is_overdue
     }
 
-    /// Records response headers that are no failure. They do not yet vouch for the endpoint, or one that breaks off every
+    /// Records response headers that are no failure. They do not yet count as an answer, or one that breaks off every
     /// body would never be left.
     pub(crate) fn began_well(&self, shared: &Shared) {
         self.result.store(GOOD, Ordering::Relaxed);

@@ -77,7 +77,7 @@ fn endpoints_of_a_region_return_together() {
 }
 
 #[test]
-fn overloaded_place_is_told_from_a_broken_one() {
+fn overloaded_place_differs_from_a_broken_one() {
     let mut proxy = Proxy::warm();
     proxy.convict(home(0), Failure::Broken);
     let queued = proxy.send(page_of(9), standby());
