@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tidegate_balance::Aspect;
 use tidegate_proto::v1::RequestRow;
 
 /// The responses that are no failures, but that a wrong configuration can cause all the same.
@@ -39,6 +40,8 @@ pub(crate) struct FinishedRequests {
     failed: AtomicU64,
     timed: AtomicU64,
     took_us: AtomicU64,
+    /// The requests that came here outside the plan, by [`Aspect`].
+    detours: [AtomicU64; 3],
 }
 
 impl FinishedRequests {
@@ -51,6 +54,10 @@ impl FinishedRequests {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
+    pub(crate) fn add_detour(&self, verdict: Aspect) {
+        self.detours[verdict as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Takes the counts. `None` if there are none.
     pub(crate) fn take(&self, class: &str, region: &str) -> Option<RequestRow> {
         if self.succeeded.load(Ordering::Relaxed) == 0 && self.failed.load(Ordering::Relaxed) == 0 {
@@ -60,6 +67,7 @@ impl FinishedRequests {
         // The part of a millisecond that is left over goes into the next report.
         let took_ms = self.took_us.load(Ordering::Relaxed) / 1_000;
         self.took_us.fetch_sub(took_ms * 1_000, Ordering::Relaxed);
+        let detours = |verdict: Aspect| self.detours[verdict as usize].swap(0, Ordering::Relaxed);
         Some(RequestRow {
             class: class.to_owned(),
             region: region.to_owned(),
@@ -68,6 +76,9 @@ impl FinishedRequests {
             tries: 0,
             timed: self.timed.swap(0, Ordering::Relaxed),
             took_ms,
+            detours_for_connections: detours(Aspect::Connections),
+            detours_for_reads: detours(Aspect::Reads),
+            detours_for_writes: detours(Aspect::Writes),
             ..self.statuses.take()
         })
     }

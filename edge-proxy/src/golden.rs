@@ -68,8 +68,8 @@ fn load_report_matches_golden_bytes() {
         locality.end(&host, end);
     }
     locality.begin(&host);
-    locality.answered(&host, 20);
-    locality.answered(&host, 410);
+    locality.answered(20);
+    locality.answered(410);
     // A second reading would leave the endpoint out as idle.
     let totals = shared.totals();
     for (file, report_endpoint_granularity) in [("load-report", false), ("load-report-endpoints", true)] {

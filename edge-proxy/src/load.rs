@@ -25,7 +25,7 @@ struct LocalityKey {
     zone: String,
 }
 
-/// Request counts by result, and the latency of successful responses, for one endpoint or one locality.
+/// Request counts by result, for one endpoint or one locality. Only a locality's have the latency of successful responses.
 #[derive(Debug, Default)]
 pub(crate) struct RequestCounts {
     issued: AtomicU64,
@@ -121,8 +121,7 @@ impl LocalityCounters {
     }
 
     /// Records the time from sending a request to the headers of a successful response.
-    pub(crate) fn answered(&self, host: &RequestCounts, took_ms: u64) {
-        host.answered(took_ms);
+    pub(crate) fn answered(&self, took_ms: u64) {
         self.all.answered(took_ms);
     }
 
@@ -135,7 +134,7 @@ impl LocalityCounters {
             let is_listed = reading != entry.last;
             let Some(totals) = entry.advance(reading, is_listed) else { return is_referenced };
             let Reading { issued, successful, errors, .. } = totals;
-            endpoints.push(EndpointTotals { address: *address, issued, successful, errors, metrics: totals.metrics() });
+            endpoints.push(EndpointTotals { address: *address, issued, successful, errors, gauges: Vec::new() });
             true
         });
         endpoints
@@ -198,6 +197,7 @@ impl Entry<LocalityCounters> {
             errors: totals.errors,
             in_progress,
             metrics: totals.metrics(),
+            gauges: Vec::new(),
             endpoints: self.load.endpoint_totals(),
         })
     }
@@ -289,16 +289,15 @@ mod tests {
             locality.begin(host);
             locality.end(host, outcome);
         }
-        locality.answered(&good, 30);
         let _idle = locality.host(address(3));
         let read = || {
-            let counts = |e: &EndpointTotals| (e.address, e.issued, e.successful, e.errors, e.metrics[0].total);
+            let counts = |e: &EndpointTotals| (e.address, e.issued, e.successful, e.errors);
             loads.totals()["c"][0].endpoints.iter().map(counts).collect::<Vec<_>>()
         };
         drop(bad);
-        assert_eq!(read(), [(address(1), 1, 1, 0, 30), (address(2), 3, 0, 2, 0)]);
+        assert_eq!(read(), [(address(1), 1, 1, 0), (address(2), 3, 0, 2)]);
         locality.begin(&good);
-        assert_eq!(read(), [(address(1), 2, 1, 0, 30)]);
+        assert_eq!(read(), [(address(1), 2, 1, 0)]);
         assert_eq!(locality.hosts.lock().unwrap().len(), 2, "the unused endpoint is forgotten");
     }
 

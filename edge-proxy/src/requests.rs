@@ -95,7 +95,7 @@ mod tests {
         requests.count("shop/eu", None, false, None);
         assert_eq!(
             encode(&requests.take(loads.take_finished(), now)),
-            "shop/eu\taws/a\t2\t1\t1\t30\t0\t0\nshop/eu\t\t1\t1\t0\t0\t0\t0\n"
+            "shop/eu\taws/a\t2\t1\t1\t30\t0\t0\t0\t0\t0\nshop/eu\t\t1\t1\t0\t0\t0\t0\t0\t0\t0\n"
         );
         assert!(requests.take(loads.take_finished(), now).is_empty());
 

@@ -2,6 +2,9 @@
 //!
 //! Only GET, HEAD and OPTIONS are ever sent twice. Other methods are retried only if no connection was made, so no byte
 //! left this process. A route's policy can only narrow this.
+//!
+//! An error response may be the page's own, and a trip to another region can cost a user's session. So unless the route
+//! names the status, a request goes there only on a verdict, or as a last resort for a page that otherwise never fails.
 
 use crate::model::RetryOn;
 use http::Method;
@@ -17,6 +20,47 @@ pub(crate) enum Failure {
     PerTryTimeout,
     /// A status of 500 or above.
     Status(u16),
+}
+
+/// What the judge knows about the place that gave an error response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Suspicion {
+    /// Verdicts are turned off.
+    Unjudged,
+    /// It has no verdict, and this kind of request fails now and then.
+    Unproven,
+    /// It has no verdict yet, but this kind of request hardly ever fails.
+    Likely,
+    /// It has a verdict, and another endpoint has none.
+    Failing,
+    /// Every endpoint is failing, or this kind of request usually fails.
+    NoBetterPlace,
+}
+
+/// Where the next attempt may go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    Region,
+    /// Another region only with the last retry, or if no sibling is left.
+    RegionFirst,
+    Anywhere,
+}
+
+/// Where a request may be sent again after an error response, if at all.
+pub(crate) fn after_status(method: &Method, on: RetryOn, status: u16, suspicion: Suspicion) -> Option<Reach> {
+    let is_by_policy = may_retry(method, on, Failure::Status(status));
+    let is_named = may_retry(method, RetryOn { gateway_error: false, ..on }, Failure::Status(status));
+    match suspicion {
+        _ if is_named => Some(Reach::Anywhere),
+        Suspicion::Unjudged => is_by_policy.then_some(Reach::Anywhere),
+        Suspicion::Unproven => is_by_policy.then_some(Reach::Region),
+        Suspicion::Likely => is_by_policy.then_some(Reach::RegionFirst),
+        Suspicion::Failing => {
+            let on = RetryOn { any_5xx: on.gateway_error, ..on };
+            may_retry(method, on, Failure::Status(status)).then_some(Reach::Anywhere)
+        }
+        Suspicion::NoBetterPlace => None,
+    }
 }
 
 pub(crate) fn is_safe(method: &Method) -> bool {
@@ -60,6 +104,22 @@ mod tests {
                 assert_eq!(may, failure == Failure::Connect, "{method} after {failure:?}");
             }
         }
+    }
+
+    #[test]
+    fn error_response_leaves_its_region_only_with_evidence_or_a_named_status() {
+        let typical = RetryOn { any_5xx: false, ..ALL };
+        let reach = |on, suspicion| [500, 503].map(|status| after_status(&Method::GET, on, status, suspicion));
+        assert_eq!(reach(typical, Suspicion::Unproven), [None, Some(Reach::Region)]);
+        assert_eq!(reach(typical, Suspicion::Likely), [None, Some(Reach::RegionFirst)]);
+        assert_eq!(reach(typical, Suspicion::Failing), [Some(Reach::Anywhere); 2]);
+        assert_eq!(reach(typical, Suspicion::NoBetterPlace), [None; 2]);
+        assert_eq!(reach(typical, Suspicion::Unjudged), [None, Some(Reach::Anywhere)]);
+        let only_500 = RetryOn { gateway_error: false, statuses: 1, ..typical };
+        for suspicion in [Suspicion::Unproven, Suspicion::Failing] {
+            assert_eq!(reach(only_500, suspicion), [Some(Reach::Anywhere), None]);
+        }
+        assert_eq!(after_status(&Method::POST, typical, 503, Suspicion::Failing), None);
     }
 
     #[test]

@@ -184,8 +184,9 @@ impl LoadSource for Shared {
         let dropped = |cluster: &str| {
             table.clusters.get(cluster).map_or(0, |slot| slot.load().runtime.dropped.load(Ordering::Relaxed))
         };
-        for cluster in table.clusters.keys() {
-            localities.entry(cluster.clone()).or_default();
+        let now = Duration::from_millis(self.now_ms());
+        for (name, slot) in &table.clusters {
+            slot.load().add_judgements(localities.entry(name.clone()).or_default(), now);
         }
         let all = localities.into_iter();
         all.map(|(cluster, localities)| ClusterTotals { dropped: dropped(&cluster), cluster, localities }).collect()

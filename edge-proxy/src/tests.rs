@@ -298,7 +298,7 @@ fn retry_prefers_another_provider_then_another_endpoint_then_any() {
         [xds::at("aws/a", "DE", 9_000, &[address(1), address(2)]), xds::at("aws/b", "DE", 1_000, &[address(3)]), ring];
     let cluster = build(&["DE", "NL"], &localities);
     for _ in 0..50 {
-        let mut tried = TriedUpstreams { hosts: vec![address(1)], providers: vec!["aws".into()] };
+        let mut tried = TriedUpstreams { hosts: vec![address(1)], providers: vec!["aws".into()], only_region: None };
         let Picked { host, .. } = pick(&cluster, &tried).unwrap();
         assert_eq!(host.address, address(5), "another provider is preferred, even in a spill ring");
         tried.hosts.push(address(5));

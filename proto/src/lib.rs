@@ -181,6 +181,11 @@ pub mod keepalive {
 pub mod load {
     /// The number of successful requests and their total time to response headers, in milliseconds.
     pub const RESPONSE_MS: &str = "tidegate.response_ms";
+    /// The endpoints that a proxy judges in the region, and as their total those that it finds failing. In the row of an
+    /// endpoint, it is present only if that one is failing.
+    pub const FAILING_ENDPOINTS: &str = "tidegate.failing_endpoints";
+    /// Present if the proxy puts the service's latest errors down to one client or one kind of request.
+    pub const ISOLATED_ERRORS: &str = "tidegate.isolated_errors";
     /// The earliest expiry of the listeners' certificates, in Unix seconds, as text.
     pub const CERTIFICATE_ENDS: &str = "tidegate.certificate_ends";
 }

@@ -14,17 +14,18 @@ pub const FEATURE_STATISTICS: &str = "tidegate.requests_in_statistics";
 /// The key in a load report's node metadata for the requests since the previous report. See [`encode`].
 pub const METADATA_KEY: &str = "tidegate.requests";
 
-/// Writes one line for each row: class, region, requests, failed, timed, milliseconds, redirects and client errors,
-/// with tabs between them. The region is empty for requests that no endpoint took.
+/// Writes one line for each row: class, region, requests, failed, timed, milliseconds, redirects, client errors and the
+/// three counts of detours, with tabs between them. The region is empty for requests that no endpoint took.
 #[must_use]
 pub fn encode(rows: &[RequestRow]) -> String {
     let mut text = String::new();
-    for RequestRow { class, region, requests, failed, timed, took_ms, redirects, client_errors, tries: _, proxy: _ } in
-        rows
-    {
+    for row in rows {
+        let RequestRow { class, region, requests, failed, timed, took_ms, redirects, client_errors, .. } = row;
         // Writing to a string cannot fail.
         let _ =
-            writeln!(text, "{class}\t{region}\t{requests}\t{failed}\t{timed}\t{took_ms}\t{redirects}\t{client_errors}");
+            write!(text, "{class}\t{region}\t{requests}\t{failed}\t{timed}\t{took_ms}\t{redirects}\t{client_errors}");
+        let _ =
+            writeln!(text, "\t{}\t{}\t{}", row.detours_for_connections, row.detours_for_reads, row.detours_for_writes);
     }
     text
 }
@@ -45,6 +46,9 @@ fn decode_line(line: &str) -> Option<RequestRow> {
         took_ms: columns.next()?.parse().ok()?,
         redirects: columns.next()?.parse().ok()?,
         client_errors: columns.next()?.parse().ok()?,
+        detours_for_connections: columns.next().unwrap_or("0").parse().ok()?,
+        detours_for_reads: columns.next().unwrap_or("0").parse().ok()?,
+        detours_for_writes: columns.next().unwrap_or("0").parse().ok()?,
         ..RequestRow::default()
     })
 }

@@ -1,5 +1,5 @@
-//! One endpoint fails requests while passing health checks. A real Envoy and our edge detect it, and only that endpoint
-//! is removed.
+//! An endpoint or a region fails requests while passing health checks. A real Envoy and our edge detect it, and only
+//! what fails is left.
 
 use anyhow::{Context, Result, ensure};
 use std::fs;
@@ -7,6 +7,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tidegate_e2e::testbed::{TIMEOUT, client};
 use tidegate_e2e::{Load, Testbed, record_time, until, until_true};
+
+/// The server follows a verdict of `edge-proxy` after 30 s, or after two minutes if a busy machine slows every probe.
+const LASTING_VERDICT_TIMEOUT: Duration = Duration::from_secs(240);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failing_endpoint_is_removed_and_its_region_keeps_weight() -> Result<()> {
@@ -58,18 +61,52 @@ async fn only_edge_proxy_leaves_an_endpoint_that_answers_500_at_once() -> Result
     writes_leave_the_broken_endpoint(&testbed, edge.listener).await
 }
 
-/// The clients give up before the route's timeout, so Envoy counts no error at the sibling.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn removed_endpoint_returns_when_its_sibling_hangs() -> Result<()> {
-    let testbed = Testbed::edited(false, None, |dir, _| {
-        let file = dir.join("service.yaml");
-        let text = fs::read_to_string(&file)?;
-        let timeouts = ", timeout: 2s, perTryTimeout: 250ms, retries: 2";
-        ensure!(text.contains(timeouts), "{text}");
-        Ok(fs::write(&file, text.replace(timeouts, ""))?)
+async fn only_envoy_leaves_a_region_that_fails_every_write() -> Result<()> {
+    let testbed = Testbed::start().await?;
+    let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(()) };
+    let _loads = writes_to_first_region(&testbed, testbed.at.listener).await?;
+    testbed.one.iter().for_each(|backend| backend.fail_requests_with(500));
+    await_no_share(&testbed).await?;
+    testbed.verify_records()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_edge_proxy_detours_failing_writes_and_then_the_weights_follow() -> Result<()> {
+    let testbed = Testbed::start().await?;
+    let edge = testbed.edge().await?;
+    let loads = writes_to_first_region(&testbed, edge.listener).await?;
+    testbed.one.iter().for_each(|backend| backend.fail_requests_with(500));
+    until("the detour is explained", TIMEOUT, || async {
+        let explanation = testbed.tidegate(&["explain", "service", "shop"])?;
+        ensure!(explanation.contains("because proxies found writes failing"), "{explanation}");
+        Ok(())
     })
     .await?;
-    testbed.await_healthy().await?;
+    await_no_share(&testbed).await?;
+    for load in loads {
+        let (sent, failed) = load.end().await?;
+        ensure!(failed * 20 <= sent, "{failed} of {sent} failed");
+    }
+    testbed.verify_records()
+}
+
+/// The clients give up before the route's timeout, so Envoy counts no error.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hang_behind_envoy_shows_in_status_and_moves_the_weights() -> Result<()> {
+    let testbed = with_default_timeouts().await?;
+    let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(()) };
+    let _loads = writes_to_first_region(&testbed, testbed.at.listener).await?;
+    ensure!(testbed.status().await?.failing.is_empty());
+    testbed.one.iter().for_each(|backend| backend.delay_requests(600_000));
+    testbed.await_status("the service is failing", |status| !status.failing.is_empty()).await?;
+    await_no_share(&testbed).await?;
+    testbed.verify_records()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removed_endpoint_returns_when_its_sibling_hangs() -> Result<()> {
+    let testbed = with_default_timeouts().await?;
     let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(()) };
     let _loads = remove_broken_endpoint(&testbed, testbed.at.listener).await?;
     let (recovered, hung) = (&testbed.one[0], &testbed.one[1]);
@@ -80,6 +117,40 @@ async fn removed_endpoint_returns_when_its_sibling_hangs() -> Result<()> {
     // The clients send four requests a second while they hang, and the removal would last for a minute.
     ensure!(hung.count() - received < 100, "{} requests hung", hung.count() - received);
     testbed.verify_records()
+}
+
+async fn with_default_timeouts() -> Result<Testbed> {
+    let testbed = Testbed::edited(false, None, |dir, _| {
+        let file = dir.join("service.yaml");
+        let text = fs::read_to_string(&file)?;
+        let timeouts = ", timeout: 2s, perTryTimeout: 250ms, retries: 2";
+        ensure!(text.contains(timeouts), "{text}");
+        Ok(fs::write(&file, text.replace(timeouts, ""))?)
+    })
+    .await?;
+    testbed.await_healthy().await?;
+    Ok(testbed)
+}
+
+async fn await_no_share(testbed: &Testbed) -> Result<()> {
+    until("the first region has no share", LASTING_VERDICT_TIMEOUT, || async {
+        let share = testbed.share("one/a").await?;
+        ensure!(share == 0, "it has {share}");
+        Ok(())
+    })
+    .await
+}
+
+/// Starts four clients that write and give up after a second. Returns once every endpoint of the first region serves them.
+async fn writes_to_first_region(testbed: &Testbed, listener: SocketAddr) -> Result<Vec<Load>> {
+    let write = || -> Result<Load> {
+        let request =
+            client()?.post(format!("http://{listener}/x")).header("host", "shop.test").header("x-class", "eu");
+        Ok(Load::repeat(request.timeout(Duration::from_secs(1)), Duration::from_millis(50)))
+    };
+    let loads = (0..4).map(|_| write()).collect::<Result<Vec<Load>>>()?;
+    until_true("every endpoint of the region serves", || testbed.one.iter().all(|b| b.count() >= 100)).await?;
+    Ok(loads)
 }
 
 async fn writes_leave_the_broken_endpoint(testbed: &Testbed, listener: SocketAddr) -> Result<()> {
@@ -97,13 +168,7 @@ async fn writes_leave_the_broken_endpoint(testbed: &Testbed, listener: SocketAdd
 async fn remove_broken_endpoint(testbed: &Testbed, listener: SocketAddr) -> Result<Vec<Load>> {
     let (broken, sibling) = (&testbed.one[0], &testbed.one[1]);
     testbed.one.iter().for_each(|backend| backend.delay_requests(50));
-    let write = || -> Result<Load> {
-        let request =
-            client()?.post(format!("http://{listener}/x")).header("host", "shop.test").header("x-class", "eu");
-        Ok(Load::repeat(request.timeout(Duration::from_secs(1)), Duration::from_millis(50)))
-    };
-    let loads = (0..4).map(|_| write()).collect::<Result<Vec<Load>>>()?;
-    until_true("every endpoint of the region serves", || testbed.one.iter().all(|b| b.count() >= 100)).await?;
+    let loads = writes_to_first_region(testbed, listener).await?;
     broken.fail_requests_with(500);
     until("the sibling serves a hundred writes in a row", TIMEOUT, || async {
         let (failed, served) = (broken.count(), sibling.count());

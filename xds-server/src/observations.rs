@@ -11,12 +11,12 @@ use prometheus::IntCounter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_controller::{
-    ClassLoad, EndpointLoad, EndpointLoads, IncomingReport, Input, LoadEvent, RegionLoad, persist,
+    ClassLoad, EndpointLoad, EndpointLoads, IncomingReport, Input, Judgement, LoadEvent, RegionLoad, persist,
 };
 use tidegate_detector::gossip::task::{self, Clock, GossipOptions, RunningGossip, Snapshot};
 use tidegate_detector::gossip::{GossipAddress, GossipOutput, KeyFile, Keyring, Role, Signing};
 use tidegate_domain::{Millis, Name};
-use tidegate_proto::load::{CERTIFICATE_ENDS, RESPONSE_MS};
+use tidegate_proto::load::{CERTIFICATE_ENDS, FAILING_ENDPOINTS, ISOLATED_ERRORS, RESPONSE_MS};
 use tidegate_proto::v1::PeerCertificate;
 use tidegate_store::Store;
 use tidegate_translate::names::EndpointAddressIndex;
@@ -133,11 +133,20 @@ impl LoadForwarder {
     }
 }
 
+fn metric<'a>(metrics: &'a [MetricLoad], name: &str) -> Option<&'a MetricLoad> {
+    metrics.iter().find(|metric| metric.name == name)
+}
+
 /// Number of successful responses and their total duration.
 fn times(metrics: &[MetricLoad]) -> (u64, Millis) {
-    let took = metrics.iter().find(|m| m.name == RESPONSE_MS);
     // The cast saturates.
-    took.map_or((0, Millis(0)), |m| (m.finished, Millis(m.total as u64)))
+    metric(metrics, RESPONSE_MS).map_or((0, Millis(0)), |m| (m.finished, Millis(m.total as u64)))
+}
+
+fn judgement(metrics: &[MetricLoad]) -> Option<Judgement> {
+    let endpoints = metric(metrics, FAILING_ENDPOINTS)?;
+    let are_errors_isolated = metric(metrics, ISOLATED_ERRORS).is_some();
+    Some(Judgement { endpoints: endpoints.finished, failing: endpoints.total as u64, are_errors_isolated })
 }
 
 /// Extracts a cluster's load for known endpoints.
@@ -147,19 +156,25 @@ fn endpoints<'a>(
 ) -> impl Iterator<Item = EndpointLoad> + 'a {
     load.localities.iter().flat_map(|l| &l.endpoints).filter_map(|e| {
         let endpoint = addresses.endpoint(&load.cluster, e.address)?;
-        Some(EndpointLoad { endpoint, issued: e.issued, errors: e.errors })
+        let is_failing = metric(&e.metrics, FAILING_ENDPOINTS).is_some();
+        Some(EndpointLoad { endpoint, issued: e.issued, errors: e.errors, is_failing })
     })
 }
 
 fn region_load(load: LocalityLoad) -> RegionLoad {
     let (timed, took) = times(&load.metrics);
+    let judgement = judgement(&load.metrics);
     let LocalityLoad { region, issued, errors, in_progress: open, successful, .. } = load;
-    RegionLoad { region, issued, errors, open, timed, took, successful: Some(successful) }
+    RegionLoad { region, issued, errors, open, timed, took, successful: Some(successful), judgement }
 }
 
 impl LoadObserver for LoadForwarder {
     fn opened(&self, node: &Arc<NodeInfo>, stream: u64) {
         self.send(LoadEvent::Opened { edge: node.id.clone(), stream });
+    }
+
+    fn expects_answers(&self, cluster: &str) -> bool {
+        self.addresses.load().expects_answers(cluster)
     }
 
     /// Envoy clusters and localities are named after classes and regions (`translate::names`).
@@ -169,6 +184,7 @@ impl LoadObserver for LoadForwarder {
         let addresses = self.addresses.load();
         let rows = clusters.iter().flat_map(|load| endpoints(&addresses, load)).collect();
         let endpoints = EndpointLoads { revision: addresses.revision, rows };
+        self.impact.record_abandoned(&node.client_features, &clusters);
         let classes = clusters.into_iter().map(|load| ClassLoad {
             class: load.cluster,
             interval: Millis(u64::try_from(load.interval.as_millis()).unwrap_or(u64::MAX)),

@@ -340,13 +340,15 @@ pub(crate) struct CircuitBreakerSpec {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct EjectionSpec {
-    /// Consecutive failures that eject an endpoint; 0 for never. Defaults to 3.
+    /// Consecutive failures that eject an endpoint; 0 for never. At `edge-proxy`, unusual failures of different clients
+    /// that make a verdict. Defaults to 3.
     pub(crate) consecutive_failures: Option<u32>,
-    /// Count every 5xx response as a failure. By default only failed connections, timeouts, and the statuses 502 to 504
-    /// count, and with `sessionAffinity` no status does.
+    /// Count every 5xx response as a failure. By default, Envoy counts only failed connections, timeouts, and the statuses
+    /// 502 to 504, and with `sessionAffinity` no status. `edge-proxy` counts any 5xx that is unusual for its page.
     #[serde(default)]
     pub(crate) any5xx: bool,
-    /// How long a first ejection lasts. Repeated ones last twice as long. Defaults to 5s.
+    /// How long a first ejection lasts, or at `edge-proxy` the first wait for a trial. Repeated ones last twice as long.
+    /// Defaults to 5s.
     pub(crate) duration: Option<At<DurationText>>,
 }
 

@@ -4,7 +4,7 @@ use crate::request::{Access, Attempt, Failure, Kind, Place, Request};
 use crate::rules::Rules;
 use crate::score::{Conviction, Score};
 use crate::usual::{POINTS_MAX, Usual};
-use crate::witnesses::{Answered, Witness};
+use crate::witnesses::{Answered, RecentFailures, Witness};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -87,6 +87,7 @@ pub struct Judge {
     usual: Usual,
     /// By [`Access`].
     answered: [Answered; 2],
+    recent_failures: RecentFailures,
     records: BTreeMap<Subject, Record>,
     /// The subjects that have a verdict.
     failing: BTreeSet<Subject>,
@@ -118,6 +119,24 @@ impl Judge {
     #[must_use]
     pub fn deadline(&self, kind: Kind) -> Option<Duration> {
         self.usual.deadline(kind)
+    }
+
+    /// Whether requests of this kind fail so often that another attempt would fail too.
+    #[must_use]
+    pub fn usually_fails(&self, kind: Kind) -> bool {
+        self.usual.points_for_failing(kind) == 0
+    }
+
+    /// Whether requests of this kind have hardly ever failed, unless a place was at fault.
+    #[must_use]
+    pub fn rarely_fails(&self, kind: Kind) -> bool {
+        self.usual.points_for_failing(kind) == POINTS_MAX
+    }
+
+    /// Whether the latest failures are those of one client or one kind, and so say nothing about a place.
+    #[must_use]
+    pub fn are_failures_isolated(&self, now: Duration) -> bool {
+        self.recent_failures.are_isolated(&self.answered, now)
     }
 
     /// Whether the endpoint has answered a read that was sent after this attempt, and so does not hang.
@@ -176,6 +195,7 @@ impl Judge {
     /// Records a failure. Call it at most once for an attempt.
     pub fn failed(&mut self, attempt: &Attempt, failure: Failure, rules: &Rules, now: Duration) {
         let Request { kind, access, .. } = attempt.request;
+        self.recent_failures.push(attempt.request, failure, now);
         let points = match failure {
             Failure::Refused | Failure::Declared => POINTS_MAX,
             Failure::Broken => self.usual.points_for_failing(kind),

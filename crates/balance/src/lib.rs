@@ -6,7 +6,8 @@
 //! - `usual` remembers how each kind of request normally ends, and gives a failure points for being unusual.
 //! - `score` adds up the points against one place. It gives the verdict, and ends it when trials succeed.
 //! - `witnesses` keeps one client or one kind from convicting a place alone.
-//! - [`Judge`] holds all three for one service.
+//! - [`Judge`] holds all three for one service, in a proxy.
+//! - [`Tally`] follows a place for the server, from a proxy's reports. For Envoy, it is the only judge.
 //!
 //! Times are durations since any fixed start. Paths and clients are kept only as hashes, and only in bounded tables.
 
@@ -14,6 +15,7 @@ mod judge;
 mod request;
 mod rules;
 mod score;
+mod tally;
 mod usual;
 mod witnesses;
 
@@ -23,3 +25,4 @@ mod tests;
 pub use judge::{Aspect, Judge, Verdict};
 pub use request::{Access, Attempt, Client, Failure, Kind, Place, Request};
 pub use rules::Rules;
+pub use tally::{Opinion, Results, Tally};

@@ -82,7 +82,7 @@ pub enum Failure {
     Refused,
     /// A result that the operator has declared to be a failure, such as an expired `perTryTimeout`.
     Declared,
-    /// A gateway error, a reset, a cut body or an expired timeout. One request can cause these at a healthy place.
+    /// An error response, a reset, a cut body or an expired timeout. One request can cause these at a healthy place.
     Broken,
     /// No response within the deadline of the request's kind.
     Overdue,

@@ -147,7 +147,10 @@ impl Controller {
                 self.nacked(node, resource_type, generation, message, now);
             }
             Input::Members(reachable) => self.on_members(reachable, now),
-            Input::Statuses(statuses) => self.rollouts.record_statuses(statuses, now.mono),
+            Input::Statuses(statuses) => {
+                self.observed.errors.record_statuses(&statuses, now.mono);
+                self.rollouts.record_statuses(statuses, now.mono);
+            }
             Input::CertificateExpired(expired) => self.election.certificate_expired = expired,
             Input::Progress { generation, acked, outstanding } => {
                 self.decisions.on_progress(generation, acked, &outstanding, &mut self.out, now)
@@ -331,16 +334,18 @@ impl Controller {
             if self.observed.entries.is_cut_off(group) && self.rollouts.canary.is_none() {
                 return;
             }
-            self.observed.record_errors(classes, at, until);
-            // A canary's errors may come from its configuration. They still raise suspicion and confirm a prober,
-            // because neither moves traffic unless a probe fails too. In a fleet of two clouds, the canary may
-            // be the only second source that a failover can have.
+            self.observed.record_errors(&live.fleet, classes, at, until);
+            // A canary's errors may come from its configuration. They still raise suspicion and confirm a prober, but
+            // `decide` rolls the canary back before they move traffic.
             let Observers { names, suspects, window, .. } = &mut self.observed;
             suspects.record_load(&live.fleet, &self.current.state, names, classes, endpoints, at);
             if !self.rollouts.take_canary_report(load, at) {
                 window.record(&live.fleet, names, load, at);
             }
             self.schedule.dirty |= self.observed.record_signals(&live.fleet, edge, group, classes, at);
+            if self.rollouts.has_just_left(edge, at) {
+                self.observed.signals.forget_failures(edge);
+            }
         }
     }
 

@@ -33,8 +33,8 @@ pub use protocol::entry::{ClassRate, EdgeRates, EntryReport, NameReport, TargetR
 pub use protocol::input::{
     CampaignResult, CanaryEdgeState, Candidate, CellInput, ClassLoad, ClusterUpdate, ConnectedEdge, DrainCommand,
     DrainOwner, DrillCommand, EndpointLoad, EndpointLoads, GivenApproval, HeadRead, IncomingReport, IncomingSweep,
-    Input, LoadEvent, LoadedState, Now, OperatorCommand, ProxyStatuses, QueriedFailure, RampCommand, RegionLoad,
-    ReloadCommand, RestoreCommand, RolloutMode, StoreState, Ticket, VolumeHolder, WriteResult,
+    Input, Judgement, LoadEvent, LoadedState, Now, OperatorCommand, ProxyStatuses, QueriedFailure, RampCommand,
+    RegionLoad, ReloadCommand, RestoreCommand, RolloutMode, StoreState, Ticket, VolumeHolder, WriteResult,
 };
 pub use reconcile::approval::changes_needing_approval;
 pub use state::cell_pods::{replicas_to_run, scaling_term, sync_layouts};

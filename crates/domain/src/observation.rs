@@ -5,6 +5,7 @@ use crate::ids::{ClassIx, DnsNameIx, EdgeIx, EndpointIx, GroupIx, RegionIx, Revi
 use crate::intent::Scope;
 use crate::time::{Millis, Mono, Wall};
 use crate::units::{Bps, MilliRps};
+use crate::verdict::{Health, PassiveFailure};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -156,9 +157,9 @@ impl VantageReport {
 }
 
 /// Request statistics from the edges of one client group, for one service in one region, over [`TrafficStats::WINDOW`].
-/// Includes only edges that sent at least [`TrafficStats::SAMPLES_MIN`] requests there, or that have seen every request
-/// there fail for longer than the window. Excludes endpoints that have their own rows ([`EndpointTraffic`]), so fewer
-/// requests may remain.
+/// Includes only edges that sent at least [`TrafficStats::SAMPLES_MIN`] requests there, unless one has seen it keep
+/// failing. An edge that sees it fail is counted since the failures began. Excludes endpoints that have their own rows
+/// ([`EndpointTraffic`]), so fewer requests may remain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TrafficStats {
     pub service: ServiceIx,
@@ -167,9 +168,12 @@ pub struct TrafficStats {
     pub group: GroupIx,
     pub edges: u32,
     /// Edges with an error rate of at least [`TrafficStats::DEGRADED_RATE`] but below [`TrafficStats::FAILING_RATE`].
+    /// Errors that an edge puts down to one client or one kind of request do not count here.
     pub degraded: u32,
     /// Edges with an error rate of at least [`TrafficStats::FAILING_RATE`].
     pub failing: u32,
+    /// Edges whose evidence is so strong that it needs no second edge. They also count as `degraded` or `failing`.
+    pub verdicts: u32,
     /// Edges whose latest report is at most [`TrafficStats::FRESH`] old and shows more successes than failures.
     pub succeeding: u32,
     /// Requests sent.
@@ -185,8 +189,6 @@ impl TrafficStats {
     pub const FRESH: Millis = Millis(1_500);
     /// Once an edge has reported errors continuously for this long, its earlier successes are ignored.
     pub const ERROR_RUN: Millis = Millis(2_000);
-    /// Minimum error rate in each report of such a run.
-    pub const ERROR_RUN_RATE: Bps = Bps::clamped(1_000);
     /// Error rate at which a location counts as degraded.
     pub const DEGRADED_RATE: Bps = Bps::clamped(500);
     /// Error rate at which a location counts as failing.
@@ -230,6 +232,14 @@ impl TrafficStats {
     pub fn rate(issued: u64, errors: u64) -> Bps {
         let part = u128::from(errors) * 10_000 / u128::from(issued.max(1));
         Bps::clamped(u64::try_from(part).unwrap_or(u64::MAX))
+    }
+}
+
+impl PassiveFailure {
+    /// Whether it is active, and most requests failed when edges last observed it.
+    #[must_use]
+    pub fn fails_most(&self) -> bool {
+        self.health != Health::Healthy && self.rate >= TrafficStats::FAILING_RATE
     }
 }
 

@@ -233,6 +233,7 @@ fn healthy_receiver_fails_if_most_of_its_requests_do() {
             edges: 1,
             degraded: 0,
             failing: 1,
+            verdicts: 0,
             succeeding: 0,
             issued: 100,
             errors,

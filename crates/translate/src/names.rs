@@ -12,9 +12,9 @@
 //! | Listener and cluster | `inbound` | Sidecar with an inbound port |
 
 use crate::ResolvedHosts;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use tidegate_domain::{ClassIx, EndpointIx, Fleet, Revision};
+use tidegate_domain::{ClassIx, EndpointIx, Fleet, Revision, Route, Service, UpstreamProtocol};
 
 /// Name of the cluster of ADS servers. It contains no `/`, so it cannot collide with a class's cluster.
 pub const ADS_CLUSTER: &str = "tidegate_ads";
@@ -86,6 +86,8 @@ pub struct EndpointAddressIndex {
     /// The fleet revision that the indexes refer to.
     pub revision: Revision,
     by_service: BTreeMap<String, BTreeMap<SocketAddr, EndpointIx>>,
+    /// The services for which [`Self::expects_answers`] holds.
+    answering: BTreeSet<String>,
 }
 
 impl EndpointAddressIndex {
@@ -110,7 +112,19 @@ impl EndpointAddressIndex {
             addresses.into_iter().filter_map(|(address, endpoint)| Some((address, endpoint?))).collect()
         };
         let by_service = by_service.into_iter().map(|(service, all)| (service, unambiguous(all))).collect();
-        Self { revision: fleet.revision, by_service }
+        let is_answering = |service: &&Service| {
+            let is_http1 = !service.listener.settings.tcp && service.upstream_protocol() == UpstreamProtocol::Http1;
+            is_http1 && !service.routes.iter().any(Route::is_for_streams)
+        };
+        let answering = fleet.services.iter().filter(is_answering).map(|service| service.name.to_string()).collect();
+        Self { revision: fleet.revision, by_service, answering }
+    }
+
+    /// Whether a request to the cluster that Envoy has not counted as a success still waits for its response. That is not
+    /// so for a TCP session or a gRPC stream, and on a route with `timeout: none` the wait means nothing.
+    #[must_use]
+    pub fn expects_answers(&self, cluster: &str) -> bool {
+        cluster.split_once('/').is_some_and(|(service, _)| self.answering.contains(service))
     }
 
     /// The endpoint behind a cluster at `address`.

@@ -2,7 +2,8 @@
 //!
 //! The split names a locality, in which the less loaded of two random endpoints wins. A verdict sends the request to a
 //! sibling, and only then to another region, in the plan's order. A place is out only while a better one is known: if all
-//! are failing, those that still answer come first, and then the split applies. A retry prefers another provider.
+//! are failing, those that still answer come first, and then the split applies. A retry prefers another provider,
+//! unless it must stay in its region.
 
 use super::cluster::BalancedLocality;
 use super::host::Standing;
@@ -17,6 +18,8 @@ use tidegate_balance::{Access, Aspect, Request};
 pub(crate) struct TriedUpstreams {
     pub(crate) hosts: Vec<SocketAddr>,
     pub(crate) providers: Vec<Arc<str>>,
+    /// The region that the next attempt should stay in, if a sibling is left there.
+    pub(crate) only_region: Option<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -80,7 +83,17 @@ impl Cluster {
         Some(self.with_detour(picked, planned, request.access))
     }
 
+    /// An endpoint without a verdict that a read has not tried, in the region that it should stay in.
+    pub(crate) fn pick_sibling(&self, tried: &TriedUpstreams) -> Option<Picked> {
+        let region = tried.only_region.as_ref()?;
+        let fits = |host: &Host| !tried.hosts.contains(&host.address) && host.is(Standing::Serving, Access::Read);
+        self.pick_anywhere(&|locality| locality.region == *region, &fits)
+    }
+
     fn pick_again(&self, access: Access, tried: &TriedUpstreams) -> Option<Picked> {
+        if let Some(sibling) = self.pick_sibling(tried) {
+            return Some(sibling);
+        }
         let is_untried = |host: &Host| !tried.hosts.contains(&host.address);
         let is_serving = |host: &Host| is_untried(host) && host.is(Standing::Serving, access);
         let is_limping = |host: &Host| is_untried(host) && host.is(Standing::Limping, access);

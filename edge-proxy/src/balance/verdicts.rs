@@ -1,4 +1,4 @@
-//! Shares a service's judge among its classes, and copies the verdicts to their hosts.
+//! Shares a service's judge among its classes, and copies the verdicts to their hosts and load reports.
 //!
 //! A dead endpoint is dead for every class, so only one of them should have to find that out.
 
@@ -7,7 +7,10 @@ use super::host::Standing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 use tidegate_balance::{Access, Judge, Place};
+use tidegate_proto::load::{FAILING_ENDPOINTS, ISOLATED_ERRORS};
+use tidegate_xds::client::{Gauge, LocalityTotals};
 
 #[derive(Debug, Default)]
 pub(super) struct SharedJudge {
@@ -74,6 +77,24 @@ impl Cluster {
 
     pub(crate) fn has_verdicts(&self) -> bool {
         self.judge.has_verdicts.load(Ordering::Relaxed)
+    }
+
+    /// Adds the verdicts to the rows of a load report. Detours hide a fault from its counts.
+    pub(crate) fn add_judgements(&self, rows: &mut [LocalityTotals], now: Duration) {
+        if rows.is_empty() || self.spec.ejection.is_none() {
+            return;
+        }
+        let are_errors_isolated = self.judge(|judge| judge.are_failures_isolated(now));
+        for row in rows {
+            let localities = self.localities.iter().filter(|locality| *locality.region == row.region);
+            let hosts = localities.flat_map(|locality| &locality.hosts);
+            let failing: Vec<_> = hosts.clone().filter(|host| host.is_ejected()).map(|host| host.address).collect();
+            row.gauges.push(Gauge { name: FAILING_ENDPOINTS, part: failing.len() as u64, all: hosts.count() as u64 });
+            row.gauges.extend(are_errors_isolated.then_some(Gauge { name: ISOLATED_ERRORS, part: 1, all: 1 }));
+            for endpoint in row.endpoints.iter_mut().filter(|endpoint| failing.contains(&endpoint.address)) {
+                endpoint.gauges.push(Gauge { name: FAILING_ENDPOINTS, part: 1, all: 1 });
+            }
+        }
     }
 
     fn copy_verdicts(&self, judge: &Judge) {

@@ -30,9 +30,8 @@ pub(crate) struct Ejection {
 /// The error responses that count against an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CountedStatuses {
-    None,
-    /// 502 to 504, as far as they are unusual.
-    Gateway,
+    /// Every 5xx, as far as it is unusual for its kind of request.
+    Unusual,
     /// Every 5xx, for any kind of request and any client.
     All,
 }
@@ -210,11 +209,9 @@ fn ejection(config: &OutlierDetection) -> Option<Ejection> {
         rule(enforcing_gateway, config.consecutive_gateway_failure)
     };
     let consecutive_5xx = rule(value_or(config.enforcing_consecutive_5xx, 100), config.consecutive_5xx);
-    let statuses = match consecutive_5xx {
-        _ if config.split_external_local_origin_errors => CountedStatuses::None,
-        Some(_) => CountedStatuses::All,
-        None => CountedStatuses::Gateway,
-    };
+    // With session affinity, Envoy counts no status, so that one user cannot eject an endpoint. The judge sees to that.
+    let counts_all = consecutive_5xx.is_some() && !config.split_external_local_origin_errors;
+    let statuses = if counts_all { CountedStatuses::All } else { CountedStatuses::Unusual };
     let wait_max = duration(config.max_ejection_time.as_ref()).unwrap_or(Duration::from_secs(300)).max(base);
     let rules = Rules { failures: consecutive_gateway.or(consecutive_5xx)?, wait_min: base, wait_max };
     Some(Ejection { rules, statuses })

@@ -5,6 +5,7 @@ use crate::access_log::Destination;
 use crate::balance::{Cluster, ClusterRuntime, Host, Picked, TriedUpstreams};
 use crate::metrics::RegionMeters;
 use crate::model::CountedStatuses;
+use crate::retry::Suspicion;
 use crate::shared::Shared;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -117,6 +118,7 @@ impl Attempt {
             };
             let labels = [cluster.spec.class.as_str(), &cluster.localities[locality].region, verdict];
             shared.metrics.detours.with_label_values(&labels).inc();
+            cluster.localities[locality].load.finished.add_detour(aspect);
         }
         Ok(Self {
             cluster,
@@ -204,6 +206,27 @@ impl Attempt {
         latest.judge(is_hopeless) && latest.has_alternative(&self.host)
     }
 
+    /// What is known about the place of a read that got an error response.
+    pub(crate) fn suspicion(&self, shared: &Shared) -> Suspicion {
+        let latest = shared.cluster(&self.cluster.spec.name);
+        let Some(latest) = latest.filter(|latest| latest.spec.ejection.is_some()) else { return Suspicion::Unjudged };
+        let is_down = !latest.down_time(&self.host).is_zero();
+        let has_verdict = is_down || latest.judge(|judge| judge.verdict(self.host.place, Access::Read).is_some());
+        if has_verdict && latest.has_alternative(&self.host) {
+            Suspicion::Failing
+        } else if has_verdict || latest.judge(|judge| judge.usually_fails(self.request.kind)) {
+            Suspicion::NoBetterPlace
+        } else if latest.judge(|judge| judge.rarely_fails(self.request.kind)) {
+            Suspicion::Likely
+        } else {
+            Suspicion::Unproven
+        }
+    }
+
+    pub(crate) fn region(&self) -> &Arc<str> {
+        &self.cluster.localities[self.locality].region
+    }
+
     /// Records that nobody waits for the response any more. Returns whether it was overdue, which makes it a failure.
     pub(crate) fn abandoned(&mut self, shared: &Shared) -> bool {
         self.check_overdue(shared);
@@ -221,7 +244,7 @@ impl Attempt {
             && let Some(sent_ms) = self.sent_ms
             && shared.stall.counts(self.began_ms, answered_ms)
         {
-            self.cluster.localities[self.locality].load.answered(&self.host.load, answered_ms.saturating_sub(sent_ms));
+            self.cluster.localities[self.locality].load.answered(answered_ms.saturating_sub(sent_ms));
         }
     }
 
@@ -239,11 +262,11 @@ impl Attempt {
     }
 
     /// Records a response with a status of 500 or more.
-    pub(crate) fn got_error(&self, shared: &Shared, status: u16) {
+    pub(crate) fn got_error(&self, shared: &Shared) {
         let failure = match self.cluster.spec.ejection.as_ref().map(|ejection| ejection.statuses) {
             Some(CountedStatuses::All) => Some(Failure::Declared),
-            Some(CountedStatuses::Gateway) if (502..=504).contains(&status) => Some(Failure::Broken),
-            Some(CountedStatuses::Gateway | CountedStatuses::None) | None => None,
+            Some(CountedStatuses::Unusual) => Some(Failure::Broken),
+            None => None,
         };
         self.ended_badly(shared, failure);
     }

@@ -21,7 +21,7 @@ use super::tunnel::Tunnel;
 use super::{Client, Ending, LocalReply, RequestContext};
 use crate::balance::{Cluster, PickError, Picked, TriedUpstreams, pick_cluster};
 use crate::model::Forward;
-use crate::retry::{self, Failure};
+use crate::retry::{self, Failure, Reach};
 use crate::upstream::Upstream;
 use bytes::{Bytes, BytesMut};
 use http::header;
@@ -305,6 +305,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
             Stop::Stuck => {
                 attempt.abandoned(&self.client.shared);
                 attempt.add_to(&mut self.tried);
+                self.tried.only_region = None;
                 self.count_retry("overdue");
                 Ok(Step::Retry)
             }
@@ -354,18 +355,28 @@ impl<'a, 'r> Forwarding<'a, 'r> {
     fn record_failure_and_may_retry(&mut self, session: &ServerSession, attempt: &Attempt, failure: Failure) -> bool {
         let shared = &self.client.shared;
         match failure {
-            Failure::Status(status) => attempt.got_error(shared, status),
+            Failure::Status(_) => attempt.got_error(shared),
             Failure::Connect => attempt.failed(shared, balance::Failure::Refused),
             Failure::Reset => attempt.failed(shared, balance::Failure::Broken),
             Failure::PerTryTimeout => attempt.failed(shared, balance::Failure::Declared),
         }
-        // The body can be resent only if all of it was buffered.
-        let is_allowed = retry::may_retry(&session.req_header().method, self.route.retry_on, failure);
-        if !is_allowed || session.retry_buffer_truncated() || !self.reserve_retry(&attempt.cluster, failure) {
-            return false;
-        }
+        let method = &session.req_header().method;
+        let reach = match failure {
+            Failure::Status(status) => {
+                retry::after_status(method, self.route.retry_on, status, attempt.suspicion(shared))
+            }
+            Failure::Connect | Failure::Reset | Failure::PerTryTimeout => {
+                retry::may_retry(method, self.route.retry_on, failure).then_some(Reach::Anywhere)
+            }
+        };
+        let Some(reach) = reach else { return false };
         attempt.add_to(&mut self.tried);
-        true
+        let is_last_retry = self.retries + 1 >= self.route.retries;
+        let stays = reach == Reach::Region || (reach == Reach::RegionFirst && !is_last_retry);
+        self.tried.only_region = stays.then(|| Arc::clone(attempt.region()));
+        let has_place = reach != Reach::Region || attempt.cluster.pick_sibling(&self.tried).is_some();
+        // The body can be resent only if all of it was buffered.
+        has_place && !session.retry_buffer_truncated() && self.reserve_retry(&attempt.cluster, failure)
     }
 
     fn reserve_retry(&mut self, cluster: &Cluster, failure: Failure) -> bool {

@@ -96,7 +96,7 @@ fn overloaded_standby_is_preferred_to_a_broken_region_only_if_nothing_else_is_le
     convict(&cluster, Access::Read, Failure::Broken, |port| port <= 20);
     answer(&cluster, 20, Duration::ZERO);
     assert_eq!(ports_used(&cluster, Access::Read), [21].into());
-    let tried = TriedUpstreams { hosts: vec![address(21)], providers: vec!["azure".into()] };
+    let tried = TriedUpstreams { hosts: vec![address(21)], providers: vec!["azure".into()], only_region: None };
     assert_eq!(pick(&cluster, &tried).unwrap().host.address, address(20));
     eject(&cluster, |port| port == 21);
     assert_eq!(ports_used(&cluster, Access::Read), [20].into());

@@ -171,8 +171,8 @@ impl LoadObserver for Loads {
                 load.successful += locality.successful;
                 load.errors += locality.errors;
                 load.open = locality.in_progress;
-                for metric in locality.metrics {
-                    assert_eq!(metric.name, tidegate_proto::load::RESPONSE_MS);
+                for metric in locality.metrics.iter().filter(|metric| metric.name == tidegate_proto::load::RESPONSE_MS)
+                {
                     load.timed += metric.finished;
                     load.took_ms += metric.total as u64;
                 }

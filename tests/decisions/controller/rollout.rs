@@ -83,7 +83,7 @@ fn errors_of_the_canary_edge_make_a_swept_endpoint_a_suspect() {
     assert!(w.suspects.is_empty());
 
     let edge = running_canary(&w).unwrap().edge;
-    let row = EndpointLoad { endpoint: swept, issued: 5, errors: 5 };
+    let row = EndpointLoad { endpoint: swept, issued: 5, errors: 5, is_failing: false };
     let endpoints = EndpointLoads { revision: w.fleet().revision, rows: vec![row] };
     let report = LoadEvent::Reported { edge, group: "edge-de".to_owned(), stream: 1, classes: Vec::new(), endpoints };
     w.feed(vec![Input::Load(report)]);
@@ -267,6 +267,35 @@ fn canarys_requests_confirm_the_only_prober_left() {
     let hanging = RegionLoad { region: "aws/eu-central-1".to_owned(), issued: 15, open: 15, ..RegionLoad::default() };
     w.feed(vec![Input::Load(load_report("edge", 1, vec![class_load("web/all".to_owned(), vec![hanging])]))]);
     w.until_empty(1_000, "aws");
+}
+
+#[test]
+fn canary_whose_edge_keeps_avoiding_an_endpoint_is_rolled_back() {
+    for (avoided_for, failed_trials, is_rolled_back) in [(5, 0, false), (20, 0, false), (20, 1, true)] {
+        let mut w = World::settled(payroll(&[]));
+        let id = begin(&mut w, &repriced());
+        acknowledge(&mut w, id);
+        let edge = running_canary(&w).unwrap().edge;
+        for second in 0..20 {
+            let errors = if second == 7 { failed_trials } else { 0 };
+            let judgement =
+                Some(Judgement { endpoints: 2, failing: u64::from(second < avoided_for), ..Default::default() });
+            let load = RegionLoad {
+                region: "aws/eu-central-1".to_owned(),
+                issued: 50,
+                errors,
+                judgement,
+                ..Default::default()
+            };
+            let classes = vec![class_load("payroll/eu".to_owned(), vec![load])];
+            let (edge, group) = (edge.clone(), "edge-de".to_owned());
+            let endpoints = EndpointLoads::default();
+            w.feed(vec![Input::Load(LoadEvent::Reported { edge, group, stream: 1, classes, endpoints })]);
+            w.run(1_000);
+        }
+        assert_eq!(row(&w).why.contains("it avoids endpoints of payroll"), is_rolled_back, "{:?}", row(&w));
+        assert_eq!(row(&w).stage == RolloutStage::Complete, !is_rolled_back);
+    }
 }
 
 #[test]

@@ -29,6 +29,7 @@ pub(crate) fn edge_stats(region: RegionIx, group: GroupIx, edges: &[(u64, u64)])
         edges: count(|_| true),
         degraded: count(|rate| (TrafficStats::DEGRADED_RATE..TrafficStats::FAILING_RATE).contains(rate)),
         failing: count(|rate| *rate >= TrafficStats::FAILING_RATE),
+        verdicts: edges.iter().filter(|(issued, errors)| *errors >= 20 && errors * 2 >= *issued).count() as u32,
         succeeding: count(|rate| *rate < TrafficStats::FAILING_RATE),
         issued: edges.iter().map(|e| e.0).sum(),
         errors: edges.iter().map(|e| e.1).sum(),

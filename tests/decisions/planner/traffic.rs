@@ -393,6 +393,34 @@ fn safety_pause_stops_draining_a_gray_region() {
     assert_eq!(w.share("payroll/eu", "edge-de", AWS), 0, "the traffic moves once the switch is on again");
 }
 
+#[test]
+fn freeze_and_paused_ramps_keep_traffic_only_in_a_region_that_serves_most_requests() {
+    let freeze: fn(&mut World) = |w| {
+        let window = FreezeWindow { from: Wall(0), until: Wall(i64::MAX / 2), reason: "pay day".to_owned() };
+        w.fleet.rules.freeze.push(window);
+    };
+    for hold in [freeze, |w| w.intents.ramps_paused = true] {
+        for (per_mille, left) in [(990, 0), (120, 6_000)] {
+            let mut w = six_to_four();
+            hold(&mut w);
+            let bad = aws_and_azure(&w, per_mille, 0);
+            run(&mut w, 15_000, &bad);
+            assert_eq!(w.share("payroll/eu", "edge-de", AWS), left, "{per_mille} per mille");
+        }
+    }
+}
+
+/// Writes are not retried, so nothing shows that another region would serve them.
+#[test]
+fn verdict_of_the_only_edge_moves_traffic_to_a_region_that_no_request_has_tested() {
+    let mut w = six_to_four();
+    let failing = edge_stats(region(&w.fleet, AWS), group(&w.fleet, "edge-de"), &[(100, 100)]);
+    run(&mut w, 15_000, &[TrafficStats { verdicts: 0, ..failing }]);
+    assert_eq!(w.share("payroll/eu", "edge-de", AWS), 6_000);
+    run(&mut w, 15_000, &[failing]);
+    assert_eq!((w.health(AWS), w.share("payroll/eu", "edge-de", AWS)), (Health::Degraded, 0));
+}
+
 /// Statistics with these per-mille error rates in the AWS region, the Azure region and all others.
 fn everywhere(w: &World, aws: u64, azure: u64, others: u64) -> Vec<TrafficStats> {
     let at = |p: &str| match p {

@@ -1,10 +1,11 @@
 //! Simulated edges. Each spreads its group's declared demand by the published weights and sends a load report every
 //! second.
 //!
-//! Models ejection after three consecutive failures. Retries and spill are counted at their destination
+//! Models Envoy's ejection after three consecutive failures, or runs `edge-proxy`'s judge. Retries and spill are counted at their destination
 //! only if the scenario sets `retries`.
 
 pub(crate) mod dns;
+pub(crate) mod judged;
 
 use crate::detection::LAG;
 use crate::scenario::Spec;
@@ -12,6 +13,7 @@ use crate::units::{MILLI, Nanos, SECOND};
 use anyhow::{Result, ensure};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use tidegate_balance::Judge;
 use tidegate_controller::EndpointLoad;
 use tidegate_domain::{EndpointIx, Fleet, GroupIx, Plan, RegionIx, ServiceIx};
 
@@ -38,6 +40,8 @@ pub(crate) struct Edge {
     /// Its newest load report stream.
     pub(crate) stream: u64,
     pub(crate) ejected: BTreeMap<EndpointIx, Nanos>,
+    /// By service. `None` for an Envoy.
+    pub(crate) judges: Option<BTreeMap<ServiceIx, Judge>>,
     /// This second's results by endpoint.
     pub(crate) rows: Vec<EndpointLoad>,
 }
@@ -71,7 +75,9 @@ impl Edges {
             by_region.entry((e.service.at(), e.region)).or_default().push(i.into());
         }
         let reporting = if spec.load_reports && !spec.gossip_only { ids.len() } else { 0 };
-        let all = (0..reporting).map(|number| Edge { number, ..Edge::default() }).collect();
+        let all = (0..reporting)
+            .map(|number| Edge { number, judges: spec.edge_proxy.then(BTreeMap::new), ..Edge::default() })
+            .collect();
         Ok(Self { ids, all, retries: spec.retries, by_region, followed: BTreeMap::new(), within_limits_at: 0 })
     }
 

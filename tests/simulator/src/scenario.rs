@@ -105,6 +105,9 @@ pub struct Spec {
     /// Whether edges send a request to another region when it fails or its region's endpoints are all ejected.
     #[serde(default)]
     pub retries: bool,
+    /// Whether edges are `edge-proxy`, and run its judge. Otherwise they eject endpoints as Envoy does.
+    #[serde(default)]
+    pub edge_proxy: bool,
     /// Virtual time of one seed.
     pub lasts: Length,
     /// Moves and verdicts before this time count as startup. Defaults to 30 s.

@@ -71,6 +71,7 @@ fn report(edge: &str, stream: u64, (classes, region_count): (u32, u32)) -> LoadE
         timed: 24,
         took: Millis(480),
         successful: None,
+        judgement: Some(tidegate_controller::Judgement { endpoints: 2, failing: 1, are_errors_isolated: true }),
     };
     let region_load = |p: u32| RegionLoad { region: format!("aws/region-{p}"), ..load };
     let class = |c: u32| ClassLoad {
@@ -79,7 +80,7 @@ fn report(edge: &str, stream: u64, (classes, region_count): (u32, u32)) -> LoadE
         dropped: 0,
         regions: (0..region_count).map(region_load).collect(),
     };
-    let endpoint = |e: u32| EndpointLoad { endpoint: EndpointIx(e), issued: 12, errors: 0 };
+    let endpoint = |e: u32| EndpointLoad { endpoint: EndpointIx(e), issued: 12, errors: 0, is_failing: e == 1 };
     let rows = (0..2 * classes * region_count).map(endpoint).collect();
     let (classes, endpoints) = ((0..classes).map(class).collect(), EndpointLoads { revision: Revision([7; 32]), rows });
     LoadEvent::Reported { edge: edge.to_owned(), group: "edge-de".to_owned(), stream, classes, endpoints }

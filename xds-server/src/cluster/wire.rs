@@ -2,9 +2,9 @@
 //! Inconsistent responses are rejected.
 
 use anyhow::{anyhow, bail};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadEvent, RegionLoad};
+use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, Judgement, LoadEvent, RegionLoad};
 use tidegate_domain::{EndpointIx, Millis, Revision};
 use tidegate_proto::v1::{LoadEventKind, PeerClassLoad, PeerEdge, PeerLoad, PeerResourceType, UpdatesReply};
 use tidegate_xds::TypeUrl;
@@ -148,7 +148,8 @@ pub(crate) fn load(names: &mut NameTable, source: &LoadEvent, age: Millis, revis
             message.group = names.intern(group);
             message.classes = classes.iter().map(|c| class(names, c)).collect();
             if endpoints.revision == revision {
-                for &EndpointLoad { endpoint, issued, errors } in &endpoints.rows {
+                for &EndpointLoad { endpoint, issued, errors, is_failing } in &endpoints.rows {
+                    message.failing_endpoints.extend(is_failing.then_some(endpoint.0));
                     message.endpoints.extend([u64::from(endpoint.0), issued, errors, 0, 0]);
                 }
             }
@@ -165,7 +166,10 @@ fn class(names: &mut NameTable, source: &ClassLoad) -> PeerClassLoad {
         dropped: *dropped,
         ..PeerClassLoad::default()
     };
-    for RegionLoad { region, issued, errors, open, timed, took, successful } in regions {
+    for (at, RegionLoad { region, issued, errors, open, timed, took, successful, judgement }) in (0..).zip(regions) {
+        if let Some(Judgement { endpoints, failing, are_errors_isolated }) = *judgement {
+            message.judgements.extend([at, endpoints, failing, are_errors_isolated.into()]);
+        }
         message.successful.extend(successful);
         message.regions.extend([u64::from(names.intern(region)), *issued, *errors, *open, *timed, took.0]);
     }
@@ -208,16 +212,22 @@ fn decode_load(source: &PeerLoad, names: &[String], revision: Revision) -> anyho
         let region = |(at, &[region, issued, errors, open, timed, took]): (usize, &[u64; 6])| {
             let region = name(names, region)?;
             let successful = c.successful.get(at).copied();
-            Ok(RegionLoad { region, issued, errors, open, timed, took: Millis(took), successful })
+            Ok(RegionLoad { region, issued, errors, open, timed, took: Millis(took), successful, judgement: None })
         };
-        let regions = rows(&c.regions)?.iter().enumerate().map(region).collect::<anyhow::Result<_>>()?;
+        let mut regions: Vec<_> = rows(&c.regions)?.iter().enumerate().map(region).collect::<anyhow::Result<_>>()?;
+        for &[at, endpoints, failing, isolated] in rows(&c.judgements)? {
+            let load = usize::try_from(at).ok().and_then(|at| regions.get_mut(at));
+            let load = load.ok_or_else(|| anyhow!("a judgement names the missing region {at}"))?;
+            load.judgement = Some(Judgement { endpoints, failing, are_errors_isolated: isolated != 0 });
+        }
         let class = name(names, c.class.into())?;
         let interval = Millis(c.interval_ms);
         Ok(ClassLoad { class, interval, dropped: c.dropped, regions })
     };
+    let failing: BTreeSet<u32> = source.failing_endpoints.iter().copied().collect();
     let endpoint = |&[index, issued, errors, _, _]: &[u64; 5]| {
         let endpoint = EndpointIx(u32::try_from(index).map_err(|_| anyhow!("{index} is not a valid endpoint index"))?);
-        Ok(EndpointLoad { endpoint, issued, errors })
+        Ok(EndpointLoad { endpoint, issued, errors, is_failing: failing.contains(&endpoint.0) })
     };
     let classes = source.classes.iter().map(class).collect::<anyhow::Result<_>>()?;
     let endpoints = rows(&source.endpoints)?.iter().map(endpoint).collect::<anyhow::Result<_>>()?;

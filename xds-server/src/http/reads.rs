@@ -119,6 +119,7 @@ pub(super) async fn explain_service(_: Caller, app: Shared, name: PathParams<Str
     let in_service = |split: &SplitReport, fleet: &Fleet| fleet.classes[split.class.at()].service.at() == at;
     let locations = api_render::locations(fleet, &model.report, in_service, tidegate_planner::why::reason_message);
     let mut messages = fleet_messages(&model, model.waits_of(ServiceIx::from(at)));
+    messages.extend(app.impact.detours(&name, clock::mono()));
     for ((class, country), reason) in &model.mask.excluded {
         if fleet.classes[class.at()].service.at() == at {
             messages.push(format!("the policy denies {country} to {}: {reason}", fleet.class_name(*class)));

@@ -42,6 +42,7 @@ fn retried_load(class: &str) -> Vec<ClassLoad> {
         timed: 0,
         took: Millis(0),
         successful: Some(20),
+        judgement: None,
     };
     vec![ClassLoad { class: class.to_owned(), interval: Millis(1_000), dropped: 0, regions: vec![region] }]
 }

@@ -13,6 +13,7 @@ use tidegate_incidents::impact::{
 };
 use tidegate_proto::requests::{self, FEATURE_METADATA, FEATURE_STATISTICS};
 use tidegate_proto::v1::RequestRow;
+use tidegate_xds::server::lrs::ClusterLoad;
 
 /// Maximum pairs of class and region that this server's proxies report within a second. Further ones are not counted.
 const PENDING_MAX: usize = 200_000;
@@ -125,6 +126,18 @@ impl ImpactTracker {
             rows.retain(|row| !row.region.is_empty());
         }
         self.record(rows);
+    }
+
+    /// Counts the abandoned requests in a load report, if a proxy with these `features` has statistics that lack them.
+    pub(crate) fn record_abandoned(&self, features: &[String], clusters: &[ClusterLoad]) {
+        if !features.iter().any(|feature| feature == FEATURE_STATISTICS) {
+            return;
+        }
+        let row = |load: &ClusterLoad| {
+            let counts = Counts { requests: load.abandoned, failed: load.abandoned, ..Counts::default() };
+            counts.into_row(load.cluster.clone(), String::new())
+        };
+        self.record(clusters.iter().filter(|load| load.abandoned > 0).map(row).collect());
     }
 
     /// Counts the requests in the metadata of a load report.
@@ -244,6 +257,13 @@ impl ImpactTracker {
         let recent = lock(&self.recent);
         let classes = recent.catalog.services.get(service)?;
         Some(recent.window.service_line(service, classes, Period::Minute, now))
+    }
+
+    /// Describes the requests of a service that left the plan in the last minute.
+    pub(crate) fn detours(&self, service: &str, now: Mono) -> Vec<String> {
+        let recent = lock(&self.recent);
+        let classes = recent.catalog.services.get(service).into_iter().flatten();
+        classes.flat_map(|class| recent.window.detours(class, now)).collect()
     }
 
     /// The services whose clients see failures now, the worst first.

@@ -215,6 +215,7 @@ impl Scene {
             edges: 1,
             degraded: 0,
             failing: 0,
+            verdicts: 0,
             succeeding: 0,
             issued: 100,
             errors,

@@ -35,7 +35,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("store-etcd", &["process", "store"]),
     ("translate", &["domain", "jwks", "proto", "xds"]),
     ("failover", &["domain", "global", "identity", "proto", "store"]),
-    ("controller", &["cells", "domain", "global", "planner", "store", "volumes"]),
+    ("controller", &["balance", "cells", "domain", "global", "planner", "store", "volumes"]),
     ("readiness", &["api", "controller", "domain", "planner"]),
     ("conditions", &["api", "controller", "domain", "planner", "readiness"]),
     ("incidents", &["api", "controller", "domain", "process", "proto", "store"]),

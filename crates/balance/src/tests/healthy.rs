@@ -105,3 +105,28 @@ fn slowness_everywhere_becomes_the_norm() {
     }
     assert_eq!(proxy.judge.deadline(get("/cart", 0).kind), Some(4 * SECOND));
 }
+
+#[test]
+fn failures_of_one_page_or_one_client_are_isolated_and_a_gray_failure_is_not() {
+    let are_isolated = |request_of: fn(usize) -> Request| {
+        let mut proxy = Proxy::warm();
+        for user in 0..12 {
+            proxy.fail(request_of(user), home(0), Failure::Broken);
+        }
+        proxy.judge.are_failures_isolated(proxy.now)
+    };
+    assert!(are_isolated(|user| get("/broken", user)));
+    assert!(are_isolated(|page| post(PAGES[page % PAGES.len()], 7)));
+    assert!(!are_isolated(page_of));
+    assert!(!are_isolated(|user| get(PAGES[0], user)), "a busy page shows a gray failure first");
+}
+
+#[test]
+fn sparse_failures_of_many_users_are_not_isolated() {
+    let mut proxy = Proxy::warm();
+    for user in 0..12 {
+        proxy.now += 4 * SECOND;
+        proxy.fail(page_of(user), home(0), Failure::Broken);
+        assert!(!proxy.judge.are_failures_isolated(proxy.now), "{user}");
+    }
+}

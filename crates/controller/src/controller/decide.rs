@@ -9,6 +9,7 @@ use crate::reconcile::recorded_input::drop_unused_measurements;
 use crate::reconcile::transaction::CycleOutcome;
 use crate::state::change::StateChange;
 use crate::state::current::ActiveConfig;
+use crate::state::stages::CanaryEvent;
 use tidegate_domain::{Alarm, CycleInput, CycleOutput};
 use tidegate_planner::health::shared_fault;
 
@@ -46,6 +47,14 @@ impl Controller {
         // Non-urgent automatic moves wait a few seconds for a running canary, because they would end it.
         let can_wait = !urgent && change.intents.is_none() && self.rollouts.canary.is_some();
         let is_automatic_move = moved && change.reply.is_none();
+        if is_automatic_move && urgent && self.forget_canary_failures() {
+            // A move that does not depend on those failures is made now, and ends the canary by itself.
+            self.decide(change, now);
+            if self.committer.pending.is_none() {
+                self.on_canary_event(CanaryEvent::Worse, "they fail where a prober reports a failure too", now);
+            }
+            return;
+        }
         if is_automatic_move && (can_wait || self.committer.backoff.is_active(safety, now)) {
             // Verdicts advance while the weights wait. The committer has already counted a move held by backoff.
             let change = if can_wait { change } else { StateChange::default() };
@@ -59,6 +68,12 @@ impl Controller {
             drop_unused_measurements(&mut input, &output);
         }
         self.write(change, CycleOutcome { live, input, output, moved, safety, canary_edge: None }, now);
+    }
+
+    /// Drops the failures of a canary's requests, which its configuration may cause. Returns whether there were any.
+    fn forget_canary_failures(&mut self) -> bool {
+        let canary = self.rollouts.canary.as_ref();
+        canary.is_some_and(|canary| self.observed.signals.forget_failures(&canary.config.row.edge))
     }
 
     /// Whether plans may be published once `change` is applied. A cell that has not finished joining may not know of a

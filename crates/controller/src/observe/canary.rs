@@ -2,8 +2,12 @@
 
 use crate::protocol::effect::{Denial, DenialKind};
 use crate::protocol::input::{ClassLoad, ConnectedEdge};
-use tidegate_domain::{Fleet, Mono};
+use std::collections::BTreeMap;
+use tidegate_domain::{Fleet, Millis, Mono};
 use tidegate_planner::canary::RequestStats;
+
+/// An error this long after a verdict is that of a trial, or shows that the verdict has outlived one.
+const TRIAL_WAIT: Millis = Millis(5_000);
 
 /// Sums a report over all classes. Shed requests count as failed.
 pub(crate) fn request_stats(classes: &[ClassLoad]) -> RequestStats {
@@ -19,6 +23,51 @@ pub(crate) fn request_stats(classes: &[ClassLoad]) -> RequestStats {
     // All classes cover the same interval.
     sum.period = classes.iter().map(|c| c.interval).max().unwrap_or_default();
     sum
+}
+
+/// The names of a service and a region.
+type SiteNames = (String, String);
+
+/// Finds the endpoints that a canary's edge has begun to avoid. It soon sends them almost nothing, so its error rate
+/// hardly rises.
+#[derive(Debug, Default)]
+pub(crate) struct VerdictWatch {
+    failing_before: BTreeMap<SiteNames, u64>,
+    more_failing_since: BTreeMap<SiteNames, Mono>,
+    confirmed: Option<SiteNames>,
+}
+
+impl VerdictWatch {
+    pub(crate) fn new(failing_before: BTreeMap<SiteNames, u64>) -> Self {
+        Self { failing_before, ..Self::default() }
+    }
+
+    pub(crate) fn record(&mut self, classes: &[ClassLoad], now: Mono) {
+        for class in classes {
+            let Some((service, _)) = class.class.split_once('/') else { continue };
+            for load in &class.regions {
+                let Some(judgement) = load.judgement else { continue };
+                let site = (service.to_owned(), load.region.clone());
+                if judgement.failing > self.failing_before.get(&site).copied().unwrap_or(0) {
+                    let since = *self.more_failing_since.entry(site.clone()).or_insert(now);
+                    if load.errors > 0 && since + TRIAL_WAIT <= now {
+                        self.confirmed = Some(site);
+                    }
+                } else {
+                    self.more_failing_since.remove(&site);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        !self.more_failing_since.is_empty()
+    }
+
+    pub(crate) fn regression(&self) -> Option<String> {
+        let (service, region) = self.confirmed.as_ref()?;
+        Some(format!("it avoids endpoints of {service} in {region}, because their requests fail"))
+    }
 }
 
 /// Sort key of a canary candidate. The smallest wins.

@@ -1,9 +1,11 @@
-//! Counts the requests that proxies report, and finds a class whose error rate has risen during a drill.
+//! Counts the requests that proxies report, and finds a class whose errors, redirects or client errors have risen
+//! during a drill.
 //!
 //! Every server gets all load reports, so a new leader knows the error rate from before the drill too. One that started
 //! during the drill assumes that there were no errors, which can only end the drill sooner.
 
-use crate::protocol::input::{ClassLoad, RegionLoad};
+use crate::observe::status_shares::StatusShares;
+use crate::protocol::input::{ClassLoad, ProxyStatuses, RegionLoad};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::{Bps, Millis, Mono, TrafficStats};
@@ -46,6 +48,8 @@ impl RequestCounts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RequestTotals {
     pub counts: RequestCounts,
+    /// The requests that got a good response, and all TCP sessions.
+    pub served: u64,
     /// The failed requests that were reported just after a database command.
     pub failed_in_switchovers: u64,
 }
@@ -56,6 +60,7 @@ struct ClassErrors {
     recent: BTreeMap<u64, RequestCounts>,
     /// Older requests, without those of drills.
     earlier: RequestCounts,
+    statuses: StatusShares,
 }
 
 #[derive(Debug, Default)]
@@ -76,9 +81,12 @@ pub(crate) struct ErrorRates {
 
 impl ErrorRates {
     /// Counts one class of a load report. The fleet must have the class, which bounds the number of entries.
-    pub(crate) fn record(&mut self, load: &ClassLoad, at: Mono) {
+    pub(crate) fn record(&mut self, load: &ClassLoad, is_tcp: bool, at: Mono) {
         let counts = RequestCounts::of(load);
         self.totals.counts = self.totals.counts.plus(counts);
+        // Envoy counts no successes for TCP sessions.
+        let served = load.regions.iter().map(|region| if is_tcp { region.issued } else { successes(region) });
+        self.totals.served = served.fold(self.totals.served, u64::saturating_add);
         if at < self.switchover_until {
             self.totals.failed_in_switchovers = self.totals.failed_in_switchovers.saturating_add(counts.failed);
             return;
@@ -89,6 +97,15 @@ impl ErrorRates {
         };
         let bucket = class.recent.entry(second(at)).or_default();
         *bucket = bucket.plus(counts);
+        class.statuses.add_requests(counts.all);
+    }
+
+    pub(crate) fn record_statuses(&mut self, reported: &[ProxyStatuses], at: Mono) {
+        for statuses in reported.iter().filter(|_| at >= self.switchover_until) {
+            if let Some(class) = self.classes.get_mut(&statuses.class) {
+                class.statuses.add(statuses);
+            }
+        }
     }
 
     /// Counts one region of a class, if a drill is running. The fleet must have both.
@@ -100,12 +117,13 @@ impl ErrorRates {
         *total = total.plus(RequestCounts { all: load.issued, failed: load.errors });
 
         let key = (class.to_owned(), load.region.clone());
-        let successful = load.successful.unwrap_or(load.issued.saturating_sub(load.errors));
-        if successful > load.errors {
+        // A proxy that judges leaves a region after a few failures, also if only its writes fail.
+        let has_verdict = load.judgement.is_some_and(|judgement| judgement.failing >= judgement.endpoints.max(1));
+        if successes(load) > load.errors && !has_verdict {
             self.unbroken_errors.remove(&key);
         } else if load.errors > 0 && at >= self.switchover_until {
             let errors = self.unbroken_errors.entry(key).or_default();
-            *errors = errors.saturating_add(load.errors);
+            *errors = errors.saturating_add(load.errors).max(if has_verdict { REGION_ERRORS } else { 0 });
         }
     }
 
@@ -131,6 +149,7 @@ impl ErrorRates {
             self.halved_at = now;
         }
         self.classes.retain(|_, class| {
+            class.statuses.age(is_drilling);
             let recent = class.recent.split_off(&oldest);
             let expired = std::mem::replace(&mut class.recent, recent);
             if halves {
@@ -146,8 +165,8 @@ impl ErrorRates {
     /// Describes a region that fails a class, or a class whose error rate has risen by more than chance explains.
     pub(crate) fn risen(&self) -> Option<String> {
         let failing = self.unbroken_errors.iter().find(|(_, errors)| **errors >= REGION_ERRORS);
-        if let Some(((class, region), errors)) = failing {
-            return Some(format!("{region} fails most requests of {class}: {errors} since it last served them"));
+        if let Some(((class, region), _)) = failing {
+            return Some(format!("{region} fails most requests of {class}, or most of its writes"));
         }
         self.classes.iter().find_map(|(name, class)| {
             let recent = class.recent.values().copied().fold(RequestCounts::default(), RequestCounts::plus);
@@ -155,10 +174,20 @@ impl ErrorRates {
             let is_higher = recent.rate().get() >= earlier.rate().get() + RISE.get();
             let is_significant =
                 TrafficStats::is_high_outlier((recent.all, recent.failed), (earlier.all.max(1), earlier.failed));
-            (is_higher && is_significant)
-                .then(|| format!("{} of the requests of {name} fail, and {} did before", recent.rate(), earlier.rate()))
+            if is_higher && is_significant {
+                return Some(format!(
+                    "{} of the requests of {name} fail, and {} did before",
+                    recent.rate(),
+                    earlier.rate()
+                ));
+            }
+            class.statuses.risen(name).filter(|_| self.is_drilling)
         })
     }
+}
+
+fn successes(load: &RegionLoad) -> u64 {
+    load.successful.unwrap_or(load.issued.saturating_sub(load.errors))
 }
 
 fn second(at: Mono) -> u64 {
@@ -168,6 +197,7 @@ fn second(at: Mono) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::input::Judgement;
     use std::ops::Range;
 
     /// Reports 1,000 requests in each of these seconds.
@@ -175,7 +205,11 @@ mod tests {
         for second in seconds {
             let now = Mono(0) + Millis(second * 1_000);
             let regions = vec![RegionLoad { issued: 1_000, errors, ..RegionLoad::default() }];
-            rates.record(&ClassLoad { class: "web/eu".to_owned(), interval: Millis(1_000), dropped: 0, regions }, now);
+            rates.record(
+                &ClassLoad { class: "web/eu".to_owned(), interval: Millis(1_000), dropped: 0, regions },
+                false,
+                now,
+            );
             rates.expire(is_drilling, now);
         }
     }
@@ -209,6 +243,19 @@ mod tests {
 
         rates.expire(false, Mono(0));
         assert_eq!(rates.risen(), None, "the next drill starts afresh");
+    }
+
+    #[test]
+    fn region_on_which_a_proxy_has_a_verdict_ends_a_drill_although_its_reads_succeed() {
+        for (failing, has_risen) in [(1, false), (2, true)] {
+            let mut rates = ErrorRates::default();
+            rates.expire(true, Mono(0));
+            let judgement = Some(Judgement { endpoints: 2, failing, are_errors_isolated: false });
+            let load =
+                RegionLoad { region: "gcp/a".to_owned(), issued: 99, errors: 3, judgement, ..Default::default() };
+            rates.record_region("web/eu", &load, Mono(0));
+            assert_eq!(rates.risen().is_some(), has_risen);
+        }
     }
 
     #[test]

@@ -172,9 +172,11 @@ impl Observers {
 
     /// Counts an edge's requests and errors, for the classes and regions that the fleet has. The report arrived `at`,
     /// and its interval ended at `until`.
-    pub(crate) fn record_errors(&mut self, classes: &[ClassLoad], at: Mono, until: Mono) {
-        for class in classes.iter().filter(|class| self.names.class(&class.class).is_some()) {
-            self.errors.record(class, at);
+    pub(crate) fn record_errors(&mut self, fleet: &Fleet, classes: &[ClassLoad], at: Mono, until: Mono) {
+        for class in classes {
+            let Some(known) = self.names.class(&class.class) else { continue };
+            let service = &fleet.services[fleet.classes[known.at()].service.at()];
+            self.errors.record(class, service.listener.settings.tcp, at);
             for region in class.regions.iter().filter(|region| self.names.region(&region.region).is_some()) {
                 self.errors.record_region(&class.class, region, at);
                 self.failing_sites.record(&self.names, class, region, until);

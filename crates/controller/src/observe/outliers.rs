@@ -25,7 +25,7 @@ pub(crate) struct OutlierSplit {
 }
 
 /// Returns the sites with enough errors to check for outliers.
-pub(crate) fn suspect_sites<'a>(rows: impl Iterator<Item = &'a TrafficStats>) -> Vec<Site> {
+pub(crate) fn suspect_sites<'a>(rows: impl Iterator<Item = &'a TrafficStats>) -> BTreeSet<Site> {
     let mut errors: BTreeMap<Site, u64> = BTreeMap::new();
     let mut suspects = BTreeSet::new();
     for row in rows {
@@ -36,7 +36,7 @@ pub(crate) fn suspect_sites<'a>(rows: impl Iterator<Item = &'a TrafficStats>) ->
             suspects.insert(site);
         }
     }
-    suspects.into_iter().collect()
+    suspects
 }
 
 /// Returns a site's outlier endpoints, sorted. Returns `None` if there are none, or if they are more than half of the

@@ -172,6 +172,17 @@ impl Signals {
         began
     }
 
+    /// Drops an edge's failures, so that they confirm no prober. Returns whether it had any.
+    pub(crate) fn forget_failures(&mut self, edge: &str) -> bool {
+        let Some(edge) = self.edges.get_mut(edge) else { return false };
+        let had_failures = edge.sites.values().any(|outcome| outcome.is_failing() || outcome.errors_at.is_some());
+        for outcome in edge.sites.values_mut() {
+            outcome.failed_at = None;
+            outcome.errors_at = None;
+        }
+        had_failures
+    }
+
     /// Replaces the result of the health query. Returns whether it changed.
     pub(crate) fn record_query(&mut self, failing: Vec<QueriedFailure>, now: Mono) -> bool {
         let changed = self.queried != failing;

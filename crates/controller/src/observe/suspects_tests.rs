@@ -30,6 +30,7 @@ impl Fixture {
             endpoint: EndpointIx(endpoint),
             issued,
             errors,
+            is_failing: false,
         };
         let endpoints = EndpointLoads { revision: fleet.revision, rows: rows.iter().map(row).collect() };
         self.suspects.record_load(fleet, &self.state, &NameIndex::of(fleet), &classes, &endpoints, at(ms));

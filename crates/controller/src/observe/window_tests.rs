@@ -3,7 +3,7 @@
 use super::*;
 use crate::observe::demand::Demand;
 use crate::observe::fixtures::{at, class_load, fleet, region_load, reported};
-use crate::protocol::input::{EndpointLoad, EndpointLoads, RegionLoad};
+use crate::protocol::input::{EndpointLoad, EndpointLoads, Judgement, RegionLoad};
 use std::time::{Duration, Instant};
 use tidegate_domain::{Name, RegionIx};
 
@@ -149,6 +149,25 @@ fn few_failures_count_only_if_they_are_unbroken_and_the_site_is_to_blame() {
     assert_eq!(row_after(&many, 100, 15).unwrap().edges, 2, "an edge with enough requests counts once");
 }
 
+#[test]
+fn errors_that_an_edge_puts_down_to_one_page_are_shown_but_degrade_nothing() {
+    for are_errors_isolated in [false, true] {
+        let (fleet, mut window) = (fleet(), TrafficWindow::default());
+        let judgement = Some(Judgement { endpoints: 2, failing: 0, are_errors_isolated });
+        let load = RegionLoad { judgement, ..region_load(REGION, 100, 30) };
+        for second in 0..10 {
+            record(
+                &mut window,
+                &fleet,
+                &reported("a", 1, vec![class_load("payroll/eu", load.clone())]),
+                second * 1_000,
+            );
+        }
+        let row = window.traffic(at(9_000)).0[0];
+        assert_eq!((row.errors, row.degraded), (180, u32::from(!are_errors_isolated)));
+    }
+}
+
 /// An edge that has ejected a site or fallen silent counts as getting no responses there, whatever it got just before.
 #[test]
 fn answered_depends_only_on_the_newest_report() {
@@ -170,6 +189,7 @@ fn endpoint_report(fleet: &Fleet, edge: &str, site: Site, rows: &[(u64, u64)]) -
         endpoint: i.into(),
         issued: *issued,
         errors: *errors,
+        is_failing: false,
     };
     let rows: Vec<EndpointLoad> = own.zip(rows).map(row).collect();
     let sum = |of: fn(&EndpointLoad) -> u64| rows.iter().map(of).sum::<u64>();

@@ -136,6 +136,8 @@ pub struct EndpointLoad {
     pub issued: u64,
     /// Requests that failed.
     pub errors: u64,
+    /// The edge has a verdict on it.
+    pub is_failing: bool,
 }
 
 /// One region of a class in a load report.
@@ -153,9 +155,21 @@ pub struct RegionLoad {
     pub timed: u64,
     /// Total time to response headers of the timed responses.
     pub took: Millis,
-    /// Requests that succeeded. One that its client abandons neither fails nor succeeds. `None` if a server of an older
-    /// release relayed the report.
+    /// Requests that succeeded. One that its client abandons does not, and fails only if it was overdue. `None` if a
+    /// server of an older release relayed the report.
     pub successful: Option<u64>,
+    /// `None` if the edge does not judge places.
+    pub judgement: Option<Judgement>,
+}
+
+/// What an edge that judges places says about one region.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Judgement {
+    pub endpoints: u64,
+    /// The endpoints on which it has a verdict.
+    pub failing: u64,
+    /// The service's latest errors are those of one client or one kind of request.
+    pub are_errors_isolated: bool,
 }
 
 /// A configuration ready to apply: validated by `config`, with its policy compiled by `policy`.

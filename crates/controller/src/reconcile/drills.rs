@@ -4,7 +4,9 @@
 //!
 //! - Over 5 s, a class's error rate was one percentage point above its rate before the drill, and more than chance
 //!   explains.
-//! - A region failed five requests of a class without serving most of them in between, even if proxies then avoided it.
+//! - A region failed five requests of a class without serving most of them in between, even if proxies then avoided it,
+//!   or a proxy has a verdict on it.
+//! - A class's share of redirects or of client errors is clearly above its share before the drill.
 //! - An edge could not serve, or the users that left one edge did not arrive at another.
 //!
 //! Failed requests in the 10 s after a switchover is requested do not count. After `errors`, traffic returns in one

@@ -6,7 +6,7 @@
 //! Stepped moves and cost moves wait until a canary ends. A rollback can name a revision, but that hash does not cover
 //! the policy. `config history` shortens each rollout's changes; `GET /v1/config/rollouts/ID/diff` has up to 2,000.
 
-use crate::observe::canary::{self, CanaryCooldown};
+use crate::observe::canary::{self, CanaryCooldown, VerdictWatch};
 use crate::observe::rollback_check::{CanaryErrors, RollbackCheck};
 use crate::observe::statuses::{StatusHistory, StatusWatch};
 use crate::observe::window::TrafficWindow;
@@ -29,7 +29,8 @@ use tidegate_store::record::{CommittedPlan, Decision, EventKind, Rollout, encode
 const ACK_TIMEOUT: Millis = Millis(10_000);
 /// The canary is watched for the settle time, but at least this long, because reports arrive once a second.
 const WATCH_MIN: Millis = Millis(5_000);
-/// A canary whose redirects or client errors are in doubt is watched for this much longer, until Envoy's next export.
+/// A canary whose statuses or endpoints are in doubt is watched for this much longer, until Envoy's next export or
+/// `edge-proxy`'s next trial.
 const DOUBT_WATCH: Millis = Millis(7_000);
 /// For this long after a canary ends, its edge's reports still cover it.
 const REPORT_LAG: Millis = Millis(3_000);
@@ -77,6 +78,7 @@ pub(crate) struct RunningCanary {
     /// The same pair for each class that the edge served before.
     classes: BTreeMap<String, (RequestStats, RequestStats)>,
     statuses: StatusWatch,
+    verdicts: VerdictWatch,
     /// Whether the canary has been healthy for long enough.
     pub(crate) passes: bool,
 }
@@ -114,7 +116,8 @@ impl RunningCanary {
 
     fn is_in_doubt(&self, after: Millis) -> bool {
         let requests_of = |class: &str, period| self.compared_requests(class, period);
-        !self.config.accept_refusals && self.statuses.is_in_doubt(after, requests_of)
+        let are_statuses_in_doubt = !self.config.accept_refusals && self.statuses.is_in_doubt(after, requests_of);
+        are_statuses_in_doubt || self.verdicts.is_in_doubt()
     }
 
     /// The requests among which the statuses of `class` count, or `None` if they say nothing.
@@ -150,6 +153,7 @@ impl RunningCanary {
             since: RequestStats::default(),
             classes: BTreeMap::new(),
             statuses: StatusWatch::default(),
+            verdicts: VerdictWatch::default(),
             passes: false,
         }
     }
@@ -191,6 +195,7 @@ impl Rollouts {
             // A report that began before the acknowledgement also covers requests under the old configuration.
             if canary.acked.is_some_and(|acked_at| acked_at + stats.period <= at) {
                 canary.since.append(stats);
+                canary.verdicts.record(classes, at);
                 for load in classes {
                     if let Some((_, since)) = canary.classes.get_mut(&load.class) {
                         since.append(canary::request_stats(std::slice::from_ref(load)));
@@ -199,7 +204,7 @@ impl Rollouts {
             }
             return true;
         }
-        if self.cooldown.as_ref().is_some_and(|cooldown| cooldown.edge == *edge && at < cooldown.until) {
+        if self.has_just_left(edge, at) {
             return true;
         }
         if let Some(check) = self.rollback_check.as_mut().filter(|check| check.edge == *edge)
@@ -208,6 +213,11 @@ impl Rollouts {
             errors.record(classes);
         }
         false
+    }
+
+    /// Whether the edge's reports still cover a canary that has ended.
+    pub(crate) fn has_just_left(&self, edge: &str, at: Mono) -> bool {
+        self.cooldown.as_ref().is_some_and(|cooldown| cooldown.edge == edge && at < cooldown.until)
     }
 
     /// Whether this server rolled the newest rollout back, and saw any errors end with it.
@@ -261,6 +271,8 @@ impl Rollouts {
         canary.before = window.request_stats(&served.edge, now.mono);
         let before = fleet.into_iter().flat_map(|fleet| window.request_stats_by_class(fleet, &served.edge, now.mono));
         canary.classes = before.map(|(class, stats)| (class, (stats, RequestStats::default()))).collect();
+        let failing_endpoints = fleet.map(|fleet| window.failing_endpoints(fleet, &served.edge));
+        canary.verdicts = VerdictWatch::new(failing_endpoints.unwrap_or_default());
         self.canary = Some(canary);
         out.push(Effect::Canary(Some(served)));
         out.push(Effect::Notify(decision_notification(sequence, now.mono, decision)));
@@ -346,7 +358,7 @@ impl Rollouts {
             return late.then(|| (CanaryEvent::Silent, format!("no answer for {ACK_TIMEOUT}")));
         };
         let watched = now.mono.since(acked_at);
-        if let Some(detail) = canary.regression(watched) {
+        if let Some(detail) = canary.regression(watched).or_else(|| canary.verdicts.regression()) {
             return Some((CanaryEvent::Worse, detail));
         }
         let extension = if canary.is_in_doubt(watched) { DOUBT_WATCH } else { Millis(0) };

@@ -7,9 +7,8 @@
 //! An endpoint is an outlier if its failure rate exceeds its siblings' by five standard deviations. While the service
 //! is already Degraded in the region, the region is evaluated as a whole.
 //!
-//! If only one edge is busy in the region, the endpoint must also fail at least 20 of its requests, and at least half of
-//! them. It is then Degraded. This does not apply with session affinity, where one user's errors all reach one endpoint.
-//! On a quiet service, a burst of requests for a broken page can look the same, and removes an endpoint for a minute.
+//! If only one edge is busy in the region, it must have a verdict on the endpoint, which is then Degraded. This does not
+//! apply with session affinity, where one user's errors all reach one endpoint.
 //!
 //! A Degraded outlier returns early if all of its siblings are unhealthy, or if they fail most requests and about as
 //! many as it did. Any outlier does if they answer no request for a few seconds, except in a TCP service.
@@ -18,12 +17,12 @@
 //! Beyond that, the region is evaluated as a whole.
 
 use super::passive::{OBSERVATION_TIME, aged, wake_to_age};
-use super::stats::{EdgeProblem, EdgeStats, EndpointStats, OUTAGE_RATE, RegionStats};
+use super::stats::{EDGES_MIN, EdgeStats, EndpointStats, OUTAGE_RATE, RegionStats};
 use crate::inputs::Inputs;
 use crate::votes::panel::EndpointVotes;
 use crate::votes::tally::VoteOutcome;
 use std::collections::BTreeMap;
-use tidegate_domain::{EndpointIx, Health, Outlier, PassiveFailure, RegionIx, Service, ServiceIx, TrafficStats};
+use tidegate_domain::{EndpointIx, Health, Outlier, PassiveFailure, RegionIx, ServiceIx, TrafficStats};
 
 /// The endpoints of one service in one region.
 #[derive(Debug, Clone, Copy, Default)]
@@ -48,7 +47,7 @@ impl Siblings {
 /// Returns the current outliers.
 ///
 /// INVARIANT: a new ejection needs all of these (test `ejection_requires_all_outlier_conditions`):
-/// - At least two edges and most of those that used the endpoint report it, or [`only_edges_problem`] applies.
+/// - At least two edges and most of those that used the endpoint report it, or the region's only edge has a verdict.
 /// - The difference is far beyond chance.
 /// - Most siblings are healthy.
 pub(crate) fn evaluate(
@@ -96,8 +95,9 @@ pub(crate) fn evaluate(
         let Some(config) = fleet.endpoints.get(endpoint.at()) else { continue };
         let site = (config.service, config.region);
         let Some(rest) = regions.get(&site) else { continue };
-        let service = &fleet.services[config.service.at()];
-        let Some(report) = sum.problem().or_else(|| only_edges_problem(service, sum, rest)) else { continue };
+        let is_sticky = fleet.services[config.service.at()].upstream.affinity.is_some();
+        let has_witnesses = sum.edges >= EDGES_MIN || (rest.edges == 1 && !is_sticky);
+        let Some(report) = sum.problem().filter(|_| has_witnesses) else { continue };
         let siblings_healthy = siblings.get(&site).is_some_and(|s| s.mostly_healthy(sum));
         // Where all endpoints have errors, chance makes one look worse now and then.
         let is_shared = failures.iter().any(|f| (f.service, f.region) == site && f.health != Health::Healthy);
@@ -128,18 +128,6 @@ fn is_no_worse_than_site(inputs: &Inputs<'_>, ejection: &PassiveFailure, regions
     let measured_at = ejection.since + OBSERVATION_TIME;
     inputs.wake_at(measured_at);
     measured_at <= inputs.now
-}
-
-/// The problem of an endpoint that fails the requests of the only edge that is busy in its region.
-///
-/// Proxies do not eject for a 500, and Envoy prefers an idle endpoint. So one that answers 500 at once can draw nearly all
-/// of the region's requests, and no other edge sends enough to confirm it.
-fn only_edges_problem(service: &Service, sum: &EdgeStats, rest: &EdgeStats) -> Option<EdgeProblem> {
-    let is_sticky = service.upstream.affinity.is_some();
-    if rest.edges != 1 || is_sticky {
-        return None;
-    }
-    sum.unconfirmed_problem()
 }
 
 /// Whether the siblings are healthy and chance does not explain the difference from this endpoint.

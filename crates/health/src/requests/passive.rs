@@ -2,17 +2,11 @@
 //!
 //! Response times are no evidence here. They change with the mix of requests, as when a few users open a slow report.
 //!
-//! A proxy that has ejected a region's endpoints sends fewer than the 20 requests that a finding needs. It still counts
-//! once all its requests there have failed for five seconds, if they are at least three, no proxy gets a success there,
-//! and another region is measured. If only some requests fail, a proxy's requests since the errors began are counted
-//! together, for up to 30 s.
-//!
-//! With one busy proxy, load reports alone degrade a region only if 90 % of its requests fail, and 20 retries in five
-//! seconds succeed elsewhere. With session affinity, 100 tries without any success replace those retries. Traffic then
-//! leaves in steps. This moves no application with local data. For a quicker response to 500s, set
-//! `ejection.any5xx`.
+//! One proxy's verdict degrades a region whose probes pass, even if no request has tested another region. Traffic then
+//! leaves in steps, and `followed` undoes the first step if the errors go with it. This moves no application with local
+//! data.
 
-use super::stats::{EdgeProblem, EdgeStats, OUTAGE_RATE, RegionStats, summed};
+use super::stats::{EDGES_MIN, EdgeProblem, EdgeStats, OUTAGE_RATE, RegionStats, summed};
 use crate::inputs::Inputs;
 use crate::transition::has_failed;
 use crate::votes::panel::EndpointVotes;
@@ -30,8 +24,6 @@ pub(crate) const OBSERVATION_TIME: Millis = Millis(TrafficStats::WINDOW.0 + 1_00
 const HOLD: Millis = Millis(60_000);
 /// Each relapse doubles [`HOLD`], at most this many times.
 const RELAPSES_MAX: u8 = 5;
-/// The requests within one window that a single edge needs when it measures no other region.
-const UNCONFIRMED_REQUESTS_MIN: u64 = 100;
 
 /// One service in one region.
 type Site = (ServiceIx, RegionIx);
@@ -120,7 +112,7 @@ pub fn ends(failure: &PassiveFailure) -> Mono {
 /// Returns the current passive failures.
 ///
 /// INVARIANT: a new failure needs all of these (test `passive_failure_requires_all_conditions`):
-/// - At least two edges sent enough requests, and most of them see the problem, or [`only_edges_problem`] applies.
+/// - Most edges see the problem, and they are at least two, or the only one has a verdict and the probes pass.
 /// - No client group has significantly better results.
 /// - A sibling region is healthy, and not only for other edges.
 pub(crate) fn evaluate(
@@ -137,9 +129,10 @@ pub(crate) fn evaluate(
     found.retain(|site, _| !is_seen_down(inputs, counts, *site, sums.get(site).is_some_and(EdgeStats::gets_through)));
     for (&site, sum) in sums {
         let (service, region) = site;
-        let Some(problem) = sum.problem().or_else(|| only_edges_problem(inputs, counts, sums, site)) else { continue };
+        let Some(problem) = sum.problem() else { continue };
         let is_active = stored.get(&site).is_some_and(|f| f.health != Health::Healthy);
         if is_seen_down(inputs, counts, site, sum.gets_through())
+            || (sum.edges < EDGES_MIN && !passes_checks(inputs, counts, site))
             || (!is_active && suppresses_failure(followed, &before.diversions, service, region, problem.health, now))
             // Endpoints with a stored failure are recovering from that, not from failed health checks.
             || (!stored.contains_key(&site) && has_just_recovered(inputs, counts, site))
@@ -164,25 +157,8 @@ pub(crate) fn evaluate(
     failures
 }
 
-/// The problem of a site whose live endpoints pass their checks, but fail nearly every request of the service's only
-/// busy edge.
-///
-/// No second edge can confirm that, so this one's retries must succeed elsewhere. The site is at worst Degraded, which
-/// moves traffic and nothing else.
-fn only_edges_problem(
-    inputs: &Inputs<'_>,
-    counts: &[EndpointVotes],
-    sums: &RegionStats,
-    site: Site,
-) -> Option<EdgeProblem> {
-    let (service, region) = site;
-    let sum = &sums[&site];
-    if sum.rate() < OUTAGE_RATE || sum.issued < TrafficStats::SAMPLES_MIN {
-        return None;
-    }
-    let mut rows = inputs.view.traffic.iter().filter(|row| row.service == service);
-    let group = rows.clone().next()?.group;
-    let is_only_edge = rows.clone().all(|row| row.group == group && row.edges == 1);
+/// Whether the site's live endpoints pass their checks. If not, the probers will see its recovery, which one edge cannot.
+fn passes_checks(inputs: &Inputs<'_>, counts: &[EndpointVotes], (service, region): Site) -> bool {
     // The errors of an endpoint that went down earlier have left the window, unless a hold keeps it in the plan.
     let is_out = |endpoint: usize| {
         let was = inputs.was(endpoint);
@@ -191,12 +167,7 @@ fn only_edges_problem(
         was.health == Health::Down && out_at <= inputs.now
     };
     let mut in_use = inputs.endpoints_at(service, region).filter(|e| counts[*e].all_healthy || !is_out(*e)).peekable();
-    let passes_checks = in_use.peek().is_some() && in_use.all(|e| counts[e].idle || counts[e].all_healthy);
-    // With session affinity, Envoy's retries stay in the region. Other users' successes show that errors are one user's.
-    let is_sticky = inputs.fleet.services[service.at()].upstream.affinity.is_some();
-    let is_confirmed = rows.any(|row| row.region != region)
-        || (is_sticky && sum.issued >= UNCONFIRMED_REQUESTS_MIN && sum.errors >= sum.issued);
-    (is_only_edge && passes_checks && is_confirmed).then_some(EdgeProblem { health: Health::Degraded, affected: 1 })
+    in_use.peek().is_some() && in_use.all(|e| counts[e].idle || counts[e].all_healthy)
 }
 
 /// Whether the site's endpoints are recovering from failed health checks, or just have. The statistics then still hold

@@ -6,7 +6,7 @@ use tidegate_domain::{
 };
 
 /// A single edge's report never makes anything Down.
-const EDGES_MIN: u32 = 2;
+pub(crate) const EDGES_MIN: u32 = 2;
 /// Minimum number of failed requests. A few failures among few requests are noise.
 pub const ERRORS_MIN: u64 = 5;
 /// A shared slowdown causes timeouts, but a region with this error rate has a problem of its own.
@@ -25,6 +25,7 @@ pub(crate) struct EdgeStats {
     pub(crate) edges: u32,
     degraded: u32,
     failing: u32,
+    verdicts: u32,
     succeeding: u32,
     pub(crate) issued: u64,
     pub(crate) errors: u64,
@@ -45,6 +46,7 @@ impl EdgeStats {
         self.edges = self.edges.saturating_add(row.edges);
         self.degraded = self.degraded.saturating_add(row.degraded);
         self.failing = self.failing.saturating_add(row.failing);
+        self.verdicts = self.verdicts.saturating_add(row.verdicts);
         self.succeeding = self.succeeding.saturating_add(row.succeeding);
         self.issued = self.issued.saturating_add(row.issued);
         self.errors = self.errors.saturating_add(row.errors);
@@ -74,31 +76,28 @@ impl EdgeStats {
     }
     /// Whether its error rate is low enough to take over traffic.
     pub(crate) fn is_healthy(&self) -> bool {
-        self.edges > 0 && self.rate() < TrafficStats::DEGRADED_RATE
+        self.edges > 0 && self.rate() < TrafficStats::DEGRADED_RATE && !self.has_verdict()
+    }
+    fn has_verdict(&self) -> bool {
+        is_majority(self.verdicts, self.edges) && !self.errors_contradicted
     }
     /// The problem that these statistics show on their own, if any.
     pub(crate) fn problem(&self) -> Option<EdgeProblem> {
-        let enough_errors = self.errors >= ERRORS_MIN;
+        let is_confirmed = self.edges >= EDGES_MIN && self.errors >= ERRORS_MIN;
         let with_errors = self.degraded.saturating_add(self.failing);
         let shows_errors = |affected: u32, rate: Bps| {
-            enough_errors && !self.errors_contradicted && is_majority(affected, self.edges) && self.rate() >= rate
+            is_confirmed && !self.errors_contradicted && is_majority(affected, self.edges) && self.rate() >= rate
         };
         let is_outage = self.rate() >= OUTAGE_RATE && self.issued >= TrafficStats::SAMPLES_MIN;
-        if self.edges < EDGES_MIN || (self.is_excused && !is_outage) {
+        if self.is_excused && !is_outage {
             None
         } else if shows_errors(self.failing, TrafficStats::FAILING_RATE) {
             Some(EdgeProblem { health: Health::Down, affected: self.failing })
-        } else if shows_errors(with_errors, TrafficStats::DEGRADED_RATE) {
+        } else if self.has_verdict() || shows_errors(with_errors, TrafficStats::DEGRADED_RATE) {
             Some(EdgeProblem { health: Health::Degraded, affected: with_errors })
         } else {
             None
         }
-    }
-    /// The problem that a single edge's errors show. Nobody confirms them, so they must be many and most of its requests.
-    pub(crate) fn unconfirmed_problem(&self) -> Option<EdgeProblem> {
-        let rate_min = if self.is_excused { OUTAGE_RATE } else { TrafficStats::FAILING_RATE };
-        let is_clear = self.errors >= TrafficStats::SAMPLES_MIN && self.rate() >= rate_min;
-        (self.edges == 1 && is_clear).then_some(EdgeProblem { health: Health::Degraded, affected: 1 })
     }
 }
 

@@ -66,6 +66,9 @@ pub struct Tracker {
     /// That of the last sample before the end.
     remaining_load: Option<String>,
     requests_until_empty: u64,
+    /// The requests that this server has counted since the location was empty, and those of them that were served.
+    sent_elsewhere: u64,
+    served_elsewhere: u64,
     /// The number of databases that this server has switched back, or found no need to.
     databases_returned: usize,
     /// When the last of them was done.
@@ -166,6 +169,10 @@ impl Tracker {
                 self.report.measured.evacuation_ms = None;
                 DrillOutcome::Incomplete
             }
+            EndCause::TimeUp if self.sent_elsewhere >= REQUESTS_MIN && self.served_elsewhere == 0 => {
+                why.push_str(", but the other locations answered no request");
+                DrillOutcome::Incomplete
+            }
             EndCause::TimeUp if !self.has_served_elsewhere() => {
                 why.push_str(", but there was too little traffic to tell whether the other locations serve");
                 DrillOutcome::Incomplete
@@ -217,7 +224,12 @@ impl Tracker {
 
     fn count_requests(&mut self, totals: RequestTotals) {
         let before = self.requests.replace(totals).unwrap_or(totals);
-        self.report.requests += totals.counts.all.saturating_sub(before.counts.all);
+        let sent = totals.counts.all.saturating_sub(before.counts.all);
+        self.report.requests += sent;
+        if self.report.phase == DrillPhase::Holding {
+            self.sent_elsewhere += sent;
+            self.served_elsewhere += totals.served.saturating_sub(before.served);
+        }
         self.report.measured.failed_requests += totals.counts.failed.saturating_sub(before.counts.failed);
         self.report.failed_during_switchovers +=
             totals.failed_in_switchovers.saturating_sub(before.failed_in_switchovers);
@@ -319,7 +331,7 @@ mod tests {
         Sample {
             wall: Wall(START) + Millis(seconds * 1_000),
             is_running: true,
-            requests: RequestTotals { counts, failed_in_switchovers: 0 },
+            requests: RequestTotals { counts, served: counts.all, failed_in_switchovers: 0 },
             region_requests: Arc::new(BTreeMap::from([("gcp/a".to_owned(), counts)])),
             ready_pods: BTreeMap::from([("web in gcp-1".to_owned(), pods)]),
             price: Some(PlanPrice { generation: seconds, hourly: PicoDollars::DOLLAR.mul_div(hourly_dollars, 1) }),
@@ -336,6 +348,23 @@ mod tests {
     fn time_up(tracker: &mut Tracker) {
         let at = Wall(tracker.report.until_ms);
         tracker.end(Some(EndedDrill { id: 7, at, cause: EndCause::TimeUp, why: "its time was up".to_owned() }), at);
+    }
+
+    #[test]
+    fn drill_whose_requests_all_wait_is_incomplete() {
+        let mut tracker = tracker(Vec::new());
+        for seconds in [10, 20] {
+            let running = sample(seconds, 2, 1);
+            tracker.observe(Sample {
+                is_evacuated: true,
+                requests: RequestTotals { served: 0, ..running.requests },
+                ..running
+            });
+        }
+        time_up(&mut tracker);
+        let end = tracker.report.end.unwrap();
+        assert_eq!(end.outcome, DrillOutcome::Incomplete);
+        assert!(end.why.ends_with("answered no request"), "{}", end.why);
     }
 
     fn returned(seconds: u64) -> Sample {

@@ -8,8 +8,8 @@
 //!   `INTERNAL`.
 //! - A backend's 3xx or 4xx is a success. Their numbers are shown beside the success rate.
 //! - Redirects and 4xx refusals by the proxy do not count, but the fleet's refusals are shown too.
-//! - A request whose client leaves before any response does not count. A request that never reaches a proxy is not
-//!   seen.
+//! - A request whose client leaves before any response is a failure if it was overdue, and otherwise does not count. A
+//!   request that never reaches a proxy is not seen.
 //! - Latency is the mean time to the end of a backend's response, with retries. Routes without a timeout are not timed.
 //! - A request belongs to the region of its last try. So a region whose failures are all retried elsewhere looks
 //!   healthy here. A note then names the services whose tries fail.
@@ -30,16 +30,20 @@ pub struct Counts {
     pub took_ms: u64,
     pub redirects: u64,
     pub client_errors: u64,
+    /// The requests that left the plan because of a verdict on connections, on reads and on writes.
+    pub detours: [u64; 3],
 }
 
 impl Counts {
     pub fn of(row: &RequestRow) -> Self {
         let RequestRow { requests, failed, tries, timed, took_ms, redirects, client_errors, .. } = *row;
-        Self { requests, failed, tries, timed, took_ms, redirects, client_errors }
+        let detours = [row.detours_for_connections, row.detours_for_reads, row.detours_for_writes];
+        Self { requests, failed, tries, timed, took_ms, redirects, client_errors, detours }
     }
 
     pub fn into_row(self, class: String, region: String) -> RequestRow {
-        let Self { requests, failed, tries, timed, took_ms, redirects, client_errors } = self;
+        let Self { requests, failed, tries, timed, took_ms, redirects, client_errors, detours } = self;
+        let [detours_for_connections, detours_for_reads, detours_for_writes] = detours;
         RequestRow {
             class,
             region,
@@ -51,6 +55,9 @@ impl Counts {
             redirects,
             client_errors,
             proxy: String::new(),
+            detours_for_connections,
+            detours_for_reads,
+            detours_for_writes,
         }
     }
 
@@ -62,6 +69,9 @@ impl Counts {
         self.took_ms = self.took_ms.saturating_add(other.took_ms);
         self.redirects = self.redirects.saturating_add(other.redirects);
         self.client_errors = self.client_errors.saturating_add(other.client_errors);
+        for (sum, count) in self.detours.iter_mut().zip(other.detours) {
+            *sum = sum.saturating_add(count);
+        }
     }
 
     /// The share that failed, in basis points.

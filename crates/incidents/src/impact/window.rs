@@ -187,6 +187,24 @@ impl Window {
         sum.line(service, self.length_from(first, now))
     }
 
+    /// One sentence for each region that got requests of the class outside the plan in the last minute, and each verdict.
+    pub fn detours(&self, class: &str, now: Mono) -> Vec<String> {
+        let mut sentences = Vec::new();
+        for (region, buckets) in self.classes.get(class).into_iter().flat_map(|window| &window.regions) {
+            let counts = buckets.sum_from(Period::Minute.first_bucket(now)).detours;
+            for (count, aspect) in counts.into_iter().zip(["connections", "reads", "writes"]) {
+                if count > 0 {
+                    let requests = if count == 1 { "request" } else { "requests" };
+                    sentences.push(format!(
+                        "in the last minute, {count} {requests} of {class} left the plan for {region}, \
+                         because proxies found {aspect} failing in the planned region"
+                    ));
+                }
+            }
+        }
+        sentences
+    }
+
     /// The figures of the fleet, and of the selected services.
     pub fn report(&self, names: &ClassNames, period: Period, selection: Selection<'_>, now: Mono) -> api::Impact {
         let first = period.first_bucket(now);

@@ -51,6 +51,8 @@ pub(crate) struct Location {
     pub(crate) was_down: bool,
     /// Degraded, and selected to be drained in steps.
     pub(crate) gray: bool,
+    /// Gray, and most of its requests fail. No freeze window or paused ramp holds those steps.
+    pub(crate) fails_requests: bool,
     /// Its provider's API is impaired, so only safety moves change its share.
     pub(crate) frozen: bool,
     /// Endpoints that are still Down but respond again and are in their recovery delay.
@@ -84,6 +86,7 @@ impl Location {
         starting: false,
         pods_held: false,
         gray: false,
+        fails_requests: false,
         frozen: false,
     };
 }

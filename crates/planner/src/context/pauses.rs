@@ -52,11 +52,14 @@ pub(crate) fn steps_paused(cx: &PlanningContext) -> Option<Blocker> {
 
 /// The reason the split cannot take a paced step now, and when that ends.
 pub(crate) fn step_blocker(cx: &PlanningContext, split: usize) -> Option<Blocker> {
-    steps_paused(cx).or_else(|| {
-        let next = cx.next_step(split)?;
-        let reason = Reason::ShareCap { cap: cx.q.fleet.rules.share_cap, left: next.since(cx.q.now) };
-        Some(Blocker { reason, until: Some(next) })
-    })
+    steps_paused(cx).or_else(|| last_step_settling(cx, split))
+}
+
+/// The wait for the split's last step to settle, if any.
+pub(crate) fn last_step_settling(cx: &PlanningContext, split: usize) -> Option<Blocker> {
+    let next = cx.next_step(split)?;
+    let reason = Reason::ShareCap { cap: cx.q.fleet.rules.share_cap, left: next.since(cx.q.now) };
+    Some(Blocker { reason, until: Some(next) })
 }
 
 /// Whether an active break-glass drain covers the location.

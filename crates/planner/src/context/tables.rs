@@ -256,7 +256,10 @@ impl PlanningContext<'_> {
             let within_half = (removed[backend] + part).saturating_mul(2) <= total[backend];
             if within_half || ((fails || removed[backend] == 0) && has_healthy_sibling()) {
                 removed[backend] += part;
+                let failures = self.passive_failures(self.backends.service(backend));
+                let is_own = |failure: &&PassiveFailure| failure.region.at() == at % regions;
                 self.locations[at].gray = true;
+                self.locations[at].fails_requests = failures.iter().filter(is_own).any(PassiveFailure::fails_most);
             }
         }
     }

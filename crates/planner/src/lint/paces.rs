@@ -61,6 +61,17 @@ fn returns_from_drill(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> bool {
     gaining.all(|weight| drilled.covers(lint.fleet, weight.region))
 }
 
+/// I9: whether only regions that fail most requests lose a share. No freeze window or paused ramp holds such a step.
+fn leaves_failing_regions(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> bool {
+    let slack = if shed(s) + shed(old) > 0 { ROUNDING } else { 0 };
+    let service = lint.service(s.class);
+    let loses = |region: &RegionIx| demand_share(Some(s), *region) + slack < demand_share(Some(old), *region);
+    let failures = &lint.found.passive_failures;
+    let fails = |region| failures.iter().any(|f| (f.service, f.region) == (service, region) && f.fails_most());
+    let mut losers = old.weights.iter().map(|weight| weight.region).filter(loses).peekable();
+    losers.peek().is_some() && losers.all(fails)
+}
+
 /// Checks a voluntary or economic move of the split `s` against the rules that pace such moves.
 fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
     let input = lint.input;
@@ -90,7 +101,7 @@ fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
             violations.push((LintRule::Frozen, "an economic move while automation is off for it".to_owned()));
         }
     }
-    if rules.freeze.iter().any(|f| f.from <= wall && wall < f.until) {
+    if rules.freeze.iter().any(|f| f.from <= wall && wall < f.until) && !leaves_failing_regions(lint, s, old) {
         violations.push((LintRule::Frozen, "a paced move in a freeze window".to_owned()));
     }
     for (rule, message) in violations {
@@ -112,7 +123,8 @@ fn chosen(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit) {
         let name = &lint.fleet.regions[r.at()].name;
         violations.push((LintRule::Api, format!("changes {name}, whose provider's API is impaired")));
     }
-    if intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|u| u > wall) {
+    let are_ramps_held = intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|u| u > wall);
+    if are_ramps_held && !leaves_failing_regions(lint, s, old) {
         violations.push((LintRule::Frozen, "a step of a ramp that an operator paused or aborted".to_owned()));
     }
     let candidates = regions().filter(|r| lint.is_candidate(s.class, *r)).count();

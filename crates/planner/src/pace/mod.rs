@@ -20,7 +20,7 @@ mod pid;
 pub(crate) mod reversals;
 mod unsettled;
 
-use crate::context::pauses::{Blocker, paused, step_blocker};
+use crate::context::pauses::{Blocker, last_step_settling, paused, step_blocker, steps_paused};
 use crate::context::pods::Assume;
 use crate::context::previous::{comes_back, is_displaced, is_ramping, ramp};
 use crate::context::{Location, LocationStatus, PlanQuery, PlanningContext, SplitMode};
@@ -55,13 +55,15 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft) {
             if break_glass::evacuate(cx, draft, split) {
                 continue;
             }
-            if drained(cx, &draft.now, split) > 0 {
-                step_away(cx, draft, split, &unsettled, |p| p.drain.is_some());
+            if must_leave_in_a_pause(cx, &draft.now, split) {
+                step_away(cx, draft, split, &unsettled, last_step_settling(cx, split), |p| p.fails_requests);
+            } else if drained(cx, &draft.now, split) > 0 {
+                step_away(cx, draft, split, &unsettled, step_blocker(cx, split), |p| p.drain.is_some());
             } else if cx.any_slow && share_where(cx, &draft.now, split, |p| p.gray) > 0 {
                 // Like a safety move, this is triggered by verdicts alone, so the safety switch pauses it.
                 match paused(cx, MoveKind::Safety) {
                     Some(Blocker { reason, until }) => draft.wait(split, reason, until),
-                    None => step_away(cx, draft, split, &unsettled, |p| p.gray),
+                    None => step_away(cx, draft, split, &unsettled, step_blocker(cx, split), |p| p.gray),
                 }
             } else if !draft.fresh[split] {
                 step_towards_goal(cx, draft, split, &goal, &unsettled);
@@ -73,6 +75,15 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft) {
             return;
         }
     }
+}
+
+/// Whether paced steps are held, but the split is in a region that fails most requests. Leaving that is a matter of
+/// safety, so only the safety switch holds it.
+fn must_leave_in_a_pause(cx: &PlanningContext, now: &Ledger, split: usize) -> bool {
+    cx.any_slow
+        && steps_paused(cx).is_some()
+        && paused(cx, MoveKind::Safety).is_none()
+        && share_where(cx, now, split, |p| p.fails_requests) > 0
 }
 
 /// The first matching region, in the split's order, that cannot change because its provider's API is impaired.
@@ -112,6 +123,7 @@ fn step_away(
     draft: &mut Draft,
     split: usize,
     unsettled: &UnsettledMoves,
+    blocker: Option<Blocker>,
     matches_location: impl Fn(&Location) -> bool,
 ) {
     if draft.was_moved(split) {
@@ -119,7 +131,7 @@ fn step_away(
     }
     // Keep the ramp even if this step is blocked, so that it resumes where it was.
     draft.keep_ramp(cx, split, MoveKind::Voluntary);
-    if let Some(Blocker { reason, until }) = step_blocker(cx, split) {
+    if let Some(Blocker { reason, until }) = blocker {
         return draft.wait(split, reason, until);
     }
     let original = draft.now.row(split).to_vec();

@@ -18,7 +18,7 @@ record! {
 }
 
 mirror! {
-    TrafficStats => w::Traffic { service, region, group, edges, degraded, failing, succeeding, issued, errors }
+    TrafficStats => w::Traffic { service, region, group, edges, degraded, failing, verdicts, succeeding, issued, errors }
         (slow, slow_requests, slow_ms, baseline_ms)
     EndpointTraffic => w::EndpointTraffic { endpoint; traffic }
     SiteSignal => w::SiteSignal { region, service, group, failing, partly_failing, has_errors }

@@ -54,6 +54,7 @@ pub struct LocalityTotals {
     pub in_progress: u64,
     /// Request metrics, one per name.
     pub metrics: Vec<MetricTotals>,
+    pub gauges: Vec<Gauge>,
     /// The same counts per endpoint.
     pub endpoints: Vec<EndpointTotals>,
 }
@@ -68,11 +69,28 @@ pub struct EndpointTotals {
     pub successful: u64,
     /// Requests that failed because of the endpoint.
     pub errors: u64,
-    /// Request metrics, one per name.
-    pub metrics: Vec<MetricTotals>,
+    pub gauges: Vec<Gauge>,
 }
 
-/// The running sum of a named request metric for a locality or endpoint.
+/// A present value, `part` of `all`. It is sent as a metric with any row that has counts, and causes no row itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Gauge {
+    pub name: &'static str,
+    pub part: u64,
+    pub all: u64,
+}
+
+impl Gauge {
+    fn to_metric(self) -> EndpointLoadMetricStats {
+        message!(EndpointLoadMetricStats {
+            metric_name: self.name.to_owned(),
+            num_requests_finished_with_metric: self.all,
+            total_metric_value: self.part as f64,
+        })
+    }
+}
+
+/// The running sum of a named request metric for a locality.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MetricTotals {
     pub name: &'static str,
@@ -220,7 +238,7 @@ fn locality_row(
 ) -> (Option<UpstreamLocalityStats>, ReportedTotals) {
     let (load_metric_stats, metrics) = metric_deltas(totals.metrics, &before.metrics);
     let (upstream_endpoint_stats, endpoints) = by_endpoint(totals.endpoints, before.endpoints, remaining);
-    let row = message!(UpstreamLocalityStats {
+    let mut row = message!(UpstreamLocalityStats {
         total_issued_requests: since(totals.issued, before.issued),
         total_successful_requests: since(totals.successful, before.successful),
         total_error_requests: since(totals.errors, before.errors),
@@ -229,6 +247,7 @@ fn locality_row(
         upstream_endpoint_stats
     });
     let busy = row != UpstreamLocalityStats::default();
+    row.load_metric_stats.extend(totals.gauges.into_iter().map(Gauge::to_metric));
     let LocalityTotals { issued, successful, errors, .. } = totals;
     let reported = ReportedTotals { issued, successful, errors, metrics, busy, endpoints };
     let locality = message!(Locality { region: totals.region, zone: totals.zone, sub_zone: String::new() });
@@ -254,21 +273,24 @@ fn by_endpoint(
             reported.insert(endpoint.address, previous);
             continue;
         }
-        let (load_metric_stats, metrics) = metric_deltas(endpoint.metrics, &previous.metrics);
         let row = message!(UpstreamEndpointStats {
             total_issued_requests: since(endpoint.issued, previous.issued),
             total_successful_requests: since(endpoint.successful, previous.successful),
             total_error_requests: since(endpoint.errors, previous.errors),
-            load_metric_stats
         });
         if row != UpstreamEndpointStats::default() {
             *remaining -= 1;
-            rows.push(message!(UpstreamEndpointStats { address: Some(address(endpoint.address)), ..row }));
+            let load_metric_stats = endpoint.gauges.into_iter().map(Gauge::to_metric).collect();
+            rows.push(message!(UpstreamEndpointStats {
+                address: Some(address(endpoint.address)),
+                load_metric_stats,
+                ..row
+            }));
         }
         let issued = endpoint.issued;
         let successful = endpoint.successful;
         let errors = endpoint.errors;
-        let totals = ReportedTotals { issued, successful, errors, metrics, ..ReportedTotals::default() };
+        let totals = ReportedTotals { issued, successful, errors, ..ReportedTotals::default() };
         reported.insert(endpoint.address, totals);
     }
     (rows, reported)
@@ -519,7 +541,7 @@ mod tests {
                 issued: *issued,
                 successful: issued - errors,
                 errors: *errors,
-                metrics: Vec::new(),
+                gauges: Vec::new(),
             };
             let endpoints = counts.iter().enumerate().map(one).collect();
             let issued = counts.iter().map(|c| c.0).sum();

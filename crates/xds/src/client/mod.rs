@@ -9,7 +9,7 @@ mod state;
 mod task;
 
 pub use load::{
-    ClusterTotals, EndpointTotals, LoadReportState, LoadReporter, LoadSource, LocalityTotals, MetricTotals,
+    ClusterTotals, EndpointTotals, Gauge, LoadReportState, LoadReporter, LoadSource, LocalityTotals, MetricTotals,
 };
 pub use state::{AddedResource, AdsClientState, NodeIdentity, Update, UpdateToken};
 pub use task::{AdsClient, ClientConfig, ClientError, ClientEvent, ClientTask, Connect, Connecting};

@@ -28,6 +28,7 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::abandoned::Abandoned;
 use super::admission::{Admission, NodeInfo};
 use super::body::{peer_of, status_of};
 use super::resource::NAME_BYTES_MAX;
@@ -89,6 +90,8 @@ pub struct ClusterLoad {
     pub localities: Vec<LocalityLoad>,
     /// Requests that the edge dropped in the interval; the protocol counts them per cluster.
     pub dropped: u64,
+    /// The errors that are requests which their clients abandoned, where those were derived from the counts.
+    pub abandoned: u64,
     /// The period that the counts cover.
     pub interval: Duration,
 }
@@ -97,6 +100,10 @@ pub struct ClusterLoad {
 pub trait LoadObserver: Send + Sync + 'static {
     /// A stream was admitted; nothing is reported yet.
     fn opened(&self, _node: &Arc<NodeInfo>, _stream: u64) {}
+    /// Whether every healthy request to the cluster gets its response headers soon, and is then counted as a success.
+    fn expects_answers(&self, _cluster: &str) -> bool {
+        false
+    }
     /// A report arrived. It lists only the clusters that have counts.
     fn reported(&self, node: &Arc<NodeInfo>, stream: u64, clusters: Vec<ClusterLoad>);
     /// The text values in the node metadata of that report. Empty if it has none.
@@ -188,6 +195,8 @@ struct Reporter {
     /// Start of the current one-second window.
     window_start: Instant,
     reports_in_window: u32,
+    /// Only for Envoy. Other clients count abandoned requests themselves.
+    abandoned: Option<Abandoned>,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -198,7 +207,7 @@ impl Drop for Reporter {
 }
 
 impl Reporter {
-    fn on_report(&mut self, report: LoadStatsRequest) -> Result<(), Status> {
+    fn on_report(&mut self, mut report: LoadStatsRequest) -> Result<(), Status> {
         let config = &self.config;
         if report.node.as_ref().is_some_and(|node| !node.id.is_empty() && node.id != self.node.id) {
             return Err(Status::invalid_argument("node.id changed on an open stream"));
@@ -211,7 +220,12 @@ impl Reporter {
         if self.reports_in_window > config.limits.reports_per_second {
             return Err(Status::resource_exhausted("too many load reports within a second"));
         }
-        let clusters = read(report.cluster_stats, &config.limits)?;
+        let wanted = |cluster: &str| config.observer.expects_answers(cluster);
+        let abandoned = self.abandoned.as_mut().map(|state| state.add_to_errors(&mut report.cluster_stats, wanted));
+        let mut clusters = read(report.cluster_stats, &config.limits)?;
+        for (cluster, count) in clusters.iter_mut().zip(abandoned.unwrap_or_default()) {
+            cluster.abandoned = count;
+        }
         config.observer.reported(&self.node, self.stream, clusters);
         config.observer.described(&self.node, self.stream, &text_metadata(report.node));
         Ok(())
@@ -270,7 +284,7 @@ fn cluster(stats: ClusterStats, limits: &LoadLimits, endpoints_left: &mut usize)
     // of Envoy do not.
     let shed = stats.dropped_requests.iter().map(|category| category.dropped_count).fold(0, u64::saturating_add);
     let dropped = stats.total_dropped_requests.max(shed);
-    Ok(ClusterLoad { cluster: stats.cluster_name, localities, dropped, interval })
+    Ok(ClusterLoad { cluster: stats.cluster_name, localities, dropped, abandoned: 0, interval })
 }
 
 /// Returns `None` if the endpoint had no traffic, or its address is not an IP address and port.
@@ -285,7 +299,7 @@ fn endpoint(stats: UpstreamEndpointStats) -> Option<EndpointLoad> {
     Some(EndpointLoad { address: socket(stats.address?)?, issued, errors, metrics })
 }
 
-fn socket(target: Address) -> Option<SocketAddr> {
+pub(super) fn socket(target: Address) -> Option<SocketAddr> {
     let address::Address::SocketAddress(target) = target.address? else { return None };
     let socket_address::PortSpecifier::PortValue(port) = target.port_specifier? else { return None };
     Some(SocketAddr::new(target.address.parse::<IpAddr>().ok()?, u16::try_from(port).ok()?))
@@ -340,6 +354,7 @@ impl LoadReportingService for LoadReports {
         config.observer.opened(&node, stream);
         let mut reporter = Reporter {
             config: Arc::clone(config),
+            abandoned: node.user_agent.starts_with("envoy/").then(Abandoned::default),
             node,
             stream,
             window_start: Instant::now(),
@@ -421,7 +436,7 @@ mod tests {
     fn decodes_golden_edge_reports() {
         let metrics = || vec![MetricLoad { name: "tidegate.response_ms".to_owned(), finished: 2, total: 430.0 }];
         let address = SocketAddr::from(([192, 0, 2, 7], 8080));
-        let endpoint = EndpointLoad { address, issued: 5, errors: 1, metrics: metrics() };
+        let endpoint = EndpointLoad { address, issued: 5, errors: 1, metrics: Vec::new() };
         let files = [
             (&include_bytes!("../../../../edge-proxy/golden/load-report")[..], Vec::new()),
             (&include_bytes!("../../../../edge-proxy/golden/load-report-endpoints")[..], vec![endpoint]),
@@ -439,7 +454,7 @@ mod tests {
                 endpoints,
             };
             let (cluster, interval) = ("payroll/eu".to_owned(), Duration::from_millis(1_250));
-            let expected = ClusterLoad { cluster, localities: vec![locality], dropped: 0, interval };
+            let expected = ClusterLoad { cluster, localities: vec![locality], dropped: 0, abandoned: 0, interval };
             assert_eq!(read(report.cluster_stats, &LoadLimits::default()).unwrap(), [expected]);
         }
     }

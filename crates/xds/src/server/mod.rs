@@ -1,6 +1,7 @@
 //! The xDS server: turns snapshots into ADS responses. [`StreamState`] is the per-stream state machine for both delta
 //! and state-of-the-world xDS, [`Engine`] holds the shared state, and [`AdsService`] does the I/O.
 
+mod abandoned;
 mod admission;
 mod body;
 mod csds;

@@ -135,7 +135,7 @@ async fn requests_all_clusters_and_sums_priorities() {
         ..Default::default()
     };
     let (localities, interval) = (vec![load("a", 1, 0), load("b", 7, 4)], Duration::from_millis(1500));
-    let cluster = ClusterLoad { cluster: "pay/eu".into(), localities, dropped: 3, interval };
+    let cluster = ClusterLoad { cluster: "pay/eu".into(), localities, dropped: 3, abandoned: 0, interval };
     assert_eq!(next_event(&mut events).await, LoadEvent::Reported("edge-1".into(), vec![cluster]));
     drop(out);
     assert_eq!(end(&mut responses).await, Code::Ok);
@@ -212,7 +212,7 @@ async fn metrics_arrive_exactly_once() {
             let metrics = vec![MetricTotals { name: "ms", finished, total }];
             let address = "127.0.0.1:80".parse().unwrap();
             let (issued, errors, successful) = (finished + 1, 1, finished);
-            let endpoint = EndpointTotals { address, issued, errors, successful, metrics: metrics.clone() };
+            let endpoint = EndpointTotals { address, issued, errors, successful, gauges: Vec::new() };
             let locality =
                 LocalityTotals { region: "a".into(), metrics, endpoints: vec![endpoint], ..LocalityTotals::default() };
             vec![ClusterTotals { cluster: "pay/eu".into(), localities: vec![locality], dropped: 0 }]
@@ -224,13 +224,12 @@ async fn metrics_arrive_exactly_once() {
     let (to, server) = tokio::sync::watch::channel(Some(format!("http://{address}")));
     let config = ClientConfig::new(vec![], NodeIdentity { id: "edge-1".into(), ..NodeIdentity::default() });
     let task = LoadReporter::spawn(config, Arc::clone(&source) as _, server).unwrap();
-    let (mut sums, mut single) = ((0, 0.0), (0, 0, 0.0));
+    let (mut sums, mut single) = ((0, 0.0), (0, 0));
     for expected in [(3, 60.0), (5, 860.0)] {
         while sums != expected {
             let LoadEvent::Reported(_, clusters) = next_event(&mut events).await else { continue };
             for load in clusters.iter().flat_map(|c| &c.localities).flat_map(|l| &l.endpoints) {
-                let took: f64 = load.metrics.iter().map(|m| m.total).sum();
-                single = (single.0 + load.issued, single.1 + load.errors, single.2 + took);
+                single = (single.0 + load.issued, single.1 + load.errors);
             }
             for load in clusters.iter().flat_map(|c| &c.localities).flat_map(|l| &l.metrics) {
                 assert_eq!(load.name, "ms");
@@ -238,7 +237,7 @@ async fn metrics_arrive_exactly_once() {
             }
             assert!(sums.0 <= expected.0, "reported twice");
         }
-        assert_eq!(single, (expected.0 + 1, 1, expected.1), "per-endpoint counts match");
+        assert_eq!(single, (expected.0 + 1, 1), "per-endpoint counts match");
         *source.0.lock().unwrap() = (5, 860);
     }
     drop(to);

@@ -52,6 +52,15 @@ pub(super) fn load_share(split: &ClassSplit, region: RegionIx) -> u64 {
     u64::from(split.share(region).get()) * (10_000 - shed)
 }
 
+/// Whether a voluntary step takes traffic only from regions in which at least half of the requests fail.
+fn leaves_failing_regions(fleet: &Fleet, found: &PlannerState, change: &Change<'_>) -> bool {
+    let service = fleet.classes[change.new.class.at()].service;
+    let failures = found.passive_failures.iter().filter(|f| f.service == service && f.rate.get() >= 5_000);
+    let failing: Vec<RegionIx> = failures.filter(|f| f.health != Health::Healthy).map(|f| f.region).collect();
+    let mut losers = change.old.weights.iter().filter(|weight| change.new.share(weight.region) < weight.share);
+    change.kind == Some(MoveKind::Voluntary) && losers.all(|weight| failing.contains(&weight.region))
+}
+
 /// A split that a decision changes.
 struct Change<'a> {
     old: &'a ClassSplit,
@@ -194,7 +203,7 @@ impl PacingChecker {
             report("I9", &format!("{serving} regions keep traffic, the minimum is {}", rules.min_serving_regions));
         }
         let frozen = rules.freeze.iter().any(|f| f.from <= wall && wall < f.until);
-        if frozen && !ends_detour {
+        if frozen && !ends_detour && !leaves_failing_regions(fleet, found, change) {
             let invariant = if kind == MoveKind::Economic { "I16" } else { "I9" };
             report(invariant, &format!("{} move in a freeze window", kind.as_str()));
         }

@@ -1,14 +1,15 @@
 //! Sends each second's requests through the edges, and reports their load.
 
 use crate::check::limits::within_limits_as_published;
-use crate::edges::{Counts, Edge};
+use crate::edges::{Counts, Edge, judged};
 use crate::faults;
 use crate::units::{MILLI, Nanos, SECOND, Share};
 use crate::world::World;
 use rand::RngExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadEvent, RegionLoad};
+use std::time::Duration;
+use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, Judgement, LoadEvent, RegionLoad};
 use tidegate_domain::{ClassSplit, EndpointIx, Fleet, Millis, Plan, RegionIx, Serving};
 
 /// Regions that one request may fail in, and the time after which each attempt fails. Matches the shipped example.
@@ -22,6 +23,17 @@ const EJECTED_FOR: Nanos = 5 * SECOND;
 struct Served {
     issued: u64,
     errors: u64,
+    judgement: Option<Judgement>,
+}
+
+impl Served {
+    /// Sums `rows`, and adds them to the edge's next report.
+    fn of(rows: Vec<EndpointLoad>, judgement: Option<Judgement>, edge: &mut Edge) -> Self {
+        let sum = |field: fn(&EndpointLoad) -> u64| rows.iter().map(field).sum();
+        let served = Self { issued: sum(|r| r.issued), errors: sum(|r| r.errors), judgement };
+        edge.rows.extend(rows);
+        served
+    }
 }
 
 impl World {
@@ -109,11 +121,12 @@ impl World {
             let siblings = split.weights.iter().map(|w| w.region).filter(|region| *region != weight.region);
             let mut attempts = 0;
             for region in [weight.region].into_iter().chain(siblings).chain(split.spill.iter().flatten().copied()) {
-                let Served { issued, errors } = self.served(fleet, plan, split, region, requests, edge);
+                let Served { issued, errors, judgement } = self.served(fleet, plan, split, region, requests, edge);
                 if issued > 0 {
                     let load = regions.entry(region).or_default();
                     (load.issued, load.errors) = (load.issued + issued, load.errors + errors);
                     load.successful = Some(load.issued - load.errors);
+                    load.judgement = judgement;
                 }
                 (requests, attempts) = (requests + errors - issued, attempts + usize::from(errors > 0));
                 if !self.edges.retries || requests == 0 || attempts == ATTEMPTS {
@@ -139,7 +152,7 @@ impl World {
         milli / 1_000 + u64::from(self.rng.random_range(0..1_000) < milli % 1_000)
     }
 
-    /// Simulates requests to one region, round-robin over its endpoints. Three consecutive failures eject an endpoint;
+    /// Simulates requests to one region, round-robin over its endpoints. Three consecutive failures make Envoy eject one;
     /// if all are ejected, nothing is sent.
     fn served(
         &mut self,
@@ -159,6 +172,14 @@ impl World {
             .filter(|e| !plan.excluded_endpoints.contains(e) && !edge.ejected.contains_key(e))
             .map(|e| (*e, self.fails(fleet, *e, split), 0))
             .collect();
+        if let Some(judges) = &mut edge.judges {
+            let judge = judges.entry(service.into()).or_default();
+            let targets: Vec<judged::Target> = rotation.iter().map(|(endpoint, ppm, _)| (*endpoint, *ppm)).collect();
+            let name = fleet.regions[region.at()].name.to_string();
+            let now = Duration::from_nanos(now);
+            let (rows, judgement) = judged::send(judge, &name, &targets, requests, now, &mut self.rng);
+            return Served::of(rows, Some(judgement), edge);
+        }
         let mut rows: BTreeMap<EndpointIx, EndpointLoad> = BTreeMap::new();
         let mut next = 0;
         for request in 0..requests {
@@ -168,7 +189,8 @@ impl World {
             next = (next + 1) % rotation.len();
             let (endpoint, error_ppm, in_a_row) = &mut rotation[next];
             let endpoint = *endpoint;
-            let row = rows.entry(endpoint).or_insert(EndpointLoad { endpoint, issued: 0, errors: 0 });
+            let row =
+                rows.entry(endpoint).or_insert(EndpointLoad { endpoint, issued: 0, errors: 0, is_failing: false });
             row.issued += 1;
             // One request was in flight while the edge itself was stalled.
             let frozen_ms = if request == 0 { edge.missed * 1_000 } else { 0 };
@@ -184,10 +206,7 @@ impl World {
                 rotation.swap_remove(next);
             }
         }
-        let sum = |field: fn(&EndpointLoad) -> u64| rows.values().map(field).sum();
-        let served = Served { issued: sum(|r| r.issued), errors: sum(|r| r.errors) };
-        edge.rows.extend(rows.into_values());
-        served
+        Served::of(rows.into_values().collect(), None, edge)
     }
 
     /// The share of the split's requests that fail at an endpoint, in millionths.

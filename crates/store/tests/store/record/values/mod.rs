@@ -454,6 +454,7 @@ impl Draw {
             edges: self.u32(),
             degraded: self.u32(),
             failing: self.u32(),
+            verdicts: 0,
             succeeding: self.u32(),
             issued: self.u64(),
             errors: self.u64(),
