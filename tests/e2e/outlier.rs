@@ -156,7 +156,11 @@ async fn writes_to_first_region(testbed: &Testbed, listener: SocketAddr) -> Resu
 async fn writes_leave_the_broken_endpoint(testbed: &Testbed, listener: SocketAddr) -> Result<()> {
     let before = testbed.splits().await?;
     let _loads = remove_broken_endpoint(testbed, listener).await?;
-    ensure!(testbed.verdict("endpoint", "shop-a-0").await? == "degraded");
+    until("the server has a verdict too", LASTING_VERDICT_TIMEOUT, || async {
+        ensure!(testbed.verdict("endpoint", "shop-a-0").await? == "degraded");
+        Ok(())
+    })
+    .await?;
     ensure!(testbed.splits().await?.splits == before.splits, "the region lost weight");
     testbed.verify_records()
 }

@@ -252,7 +252,7 @@ fn failover_never_waits_for_a_canary() {
 
 /// With two clouds, one prober survives, and only the requests of the group's one proxy can confirm what it sees.
 #[test]
-fn canarys_requests_confirm_the_only_prober_left() {
+fn canary_is_rolled_back_before_its_requests_confirm_the_only_prober_left() {
     let fleet = include_str!("../../simulator/scenarios/fleets/two-clouds/fleet.yaml");
     let two_clouds = |changes: &[(&str, &str)]| candidate(vec![("fleet.yaml".to_owned(), fleet.to_owned())], changes);
     let mut w = World::settled(two_clouds(&[]));
@@ -264,8 +264,22 @@ fn canarys_requests_confirm_the_only_prober_left() {
     w.run(2_000);
     assert!(running_canary(&w).is_some() && w.carried("aws") > 0, "one prober alone moves nothing");
 
-    let hanging = RegionLoad { region: "aws/eu-central-1".to_owned(), issued: 15, open: 15, ..RegionLoad::default() };
-    w.feed(vec![Input::Load(load_report("edge", 1, vec![class_load("web/all".to_owned(), vec![hanging])]))]);
+    let hanging = RegionLoad {
+        region: "aws/eu-central-1".to_owned(),
+        issued: 15,
+        open: 15,
+        successful: Some(0),
+        ..RegionLoad::default()
+    };
+    let report = || Input::Load(load_report("edge", 1, vec![class_load("web/all".to_owned(), vec![hanging.clone()])]));
+    for _ in 0..3 {
+        w.feed(vec![report()]);
+        w.run(1_000);
+        assert!(running_canary(&w).is_none() && w.carried("aws") > 0, "the canary may have caused that");
+    }
+    assert!(row(&w).why.contains("where a prober reports a failure"), "{:?}", row(&w));
+    w.run(500);
+    w.feed(vec![report()]);
     w.until_empty(1_000, "aws");
 }
 

@@ -486,8 +486,8 @@ fn last_endpoint_to_recover_from_a_shared_fault_gets_one_more_probe() {
 }
 
 #[test]
-fn only_edge_leaves_a_region_whose_errors_end_elsewhere() {
-    for (errors_elsewhere, leaves) in [(Some(0), true), (Some(100), false), (None, false)] {
+fn only_edge_leaves_a_failing_region_unless_its_requests_fail_elsewhere_too() {
+    for (errors_elsewhere, leaves) in [(Some(0), true), (Some(100), false), (None, true)] {
         let mut w = World::settled(fleet(TWO_CLOUDS, 1, false));
         let stats = |location, errors| edge_stats(region(&w.fleet, location), GroupIx(0), &[(100, errors)]);
         let mut traffic = vec![stats("aws/a", 100)];

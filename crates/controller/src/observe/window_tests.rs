@@ -122,7 +122,7 @@ fn ejected_site_that_fails_every_retry_is_failing() {
 }
 
 #[test]
-fn bursts_with_errors_count_together_if_most_of_their_requests_fail() {
+fn bursts_with_errors_count_together() {
     let bursts = |errors: u64| -> Vec<Sent> {
         let of_edge = |edge: &'static str| [0, 6].map(|second| Sent { edge, second, issued: 15, errors });
         ["a", "b", "c"].into_iter().flat_map(of_edge).collect()
@@ -130,19 +130,23 @@ fn bursts_with_errors_count_together_if_most_of_their_requests_fail() {
     assert_eq!(row_after(&bursts(9), 100, 5), None, "one burst is too small");
     let row = row_after(&bursts(9), 100, 6).unwrap();
     assert_eq!((row.edges, row.failing, row.issued, row.errors), (3, 3, 90, 54));
-    assert_eq!(row_after(&bursts(6), 100, 6), None, "most requests succeed");
+    let row = row_after(&bursts(6), 100, 6).unwrap();
+    assert_eq!((row.degraded, row.failing), (3, 0), "most requests succeed");
     let repaired = ["a", "b", "c"].map(|edge| Sent { edge, second: 7, issued: 10, errors: 0 });
     let row = row_after(&[bursts(15), repaired.to_vec()].concat(), 100, 12);
     assert!(row.is_none_or(|row| row.errors == 0), "successes end the runs: {row:?}");
 }
 
 #[test]
-fn few_failures_count_only_if_they_are_unbroken_and_the_site_is_to_blame() {
+fn few_failures_count_only_if_they_are_most_requests_of_a_busy_edge_there() {
     let with = |more: Sent| [ejection_and_retries(), vec![more]].concat();
-    let success = |edge: &'static str, second: u64| with(Sent { edge, second, issued: 1, errors: 0 });
-    assert_eq!(row_after(&success("a", 7), 100, 15).unwrap().edges, 1, "a success ends that edge's streak");
-    assert_eq!(row_after(&success("c", 14), 100, 15), None, "another edge gets a response");
-    assert_eq!(row_after(&ejection_and_retries(), 1, 15), None, "no other region is measured");
+    let failing_of_all = |edge: &'static str, second: u64, issued: u64| {
+        let row = row_after(&with(Sent { edge, second, issued, errors: 0 }), 100, 15).unwrap();
+        (row.failing, row.edges)
+    };
+    assert_eq!(failing_of_all("a", 7, 5), (1, 2), "most of that edge's requests succeed");
+    assert_eq!(failing_of_all("c", 14, 1), (2, 3), "an edge with one response counts too");
+    assert_eq!(row_after(&ejection_and_retries(), 1, 15), None, "the service is quiet");
     let much_later = with(Sent { edge: "a", second: 76, issued: 3, errors: 3 });
     assert_eq!(row_after(&much_later, 100, 76), None, "the earlier failures are forgotten");
     let many = with(Sent { edge: "a", second: 15, issued: 20, errors: 20 });
