@@ -118,8 +118,10 @@ fn outage_without_standby_starts_cold_and_traffic_returns_after_the_dwell_time()
     world.set_provider_down("aws", true);
     assert!(world.run_until(13, World::serves_everything).is_some());
     assert_eq!(world.replicas("eu"), [40, 0, 40, 0]);
+    // A shorter fault would only be a detour.
+    world.run(60);
     world.set_provider_down("aws", false);
-    world.run(100);
+    world.run(40);
     assert_eq!(world.rps(0, GCP), 400);
     assert!(world.run_until(200, |w| w.replicas("eu") == [40, 0, 0, 0]).is_some());
     assert_eq!(world.rps(0, AWS), 400);
