@@ -71,7 +71,7 @@ fn report(edge: &str, stream: u64, (classes, region_count): (u32, u32)) -> LoadE
         timed: 24,
         took: Millis(480),
         successful: None,
-        judgement: Some(tidegate_controller::Judgement { endpoints: 2, failing: 1, are_errors_isolated: true }),
+        judgement: None,
     };
     let region_load = |p: u32| RegionLoad { region: format!("aws/region-{p}"), ..load };
     let class = |c: u32| ClassLoad {
@@ -80,7 +80,7 @@ fn report(edge: &str, stream: u64, (classes, region_count): (u32, u32)) -> LoadE
         dropped: 0,
         regions: (0..region_count).map(region_load).collect(),
     };
-    let endpoint = |e: u32| EndpointLoad { endpoint: EndpointIx(e), issued: 12, errors: 0, is_failing: e == 1 };
+    let endpoint = |e: u32| EndpointLoad { endpoint: EndpointIx(e), issued: 12, errors: 0, is_failing: false };
     let rows = (0..2 * classes * region_count).map(endpoint).collect();
     let (classes, endpoints) = ((0..classes).map(class).collect(), EndpointLoads { revision: Revision([7; 32]), rows });
     LoadEvent::Reported { edge: edge.to_owned(), group: "edge-de".to_owned(), stream, classes, endpoints }
@@ -512,4 +512,18 @@ fn golden_bytes() {
 #[test]
 fn fuzz_corpus_matches_expected_outcomes() {
     replay::replay("server_news", fuzzing::news);
+}
+
+#[test]
+fn verdicts_of_an_edge_reach_other_servers() {
+    let mut sent = report("edge-1", 1, (1, 2));
+    let LoadEvent::Reported { classes, endpoints, .. } = &mut sent else { unreachable!() };
+    let judgement = tidegate_controller::Judgement { endpoints: 2, failing: 1, are_errors_isolated: true };
+    classes[0].regions[1].judgement = Some(judgement);
+    endpoints.rows[2].is_failing = true;
+    let mut updates = UpdateLog::new("server-2".to_owned(), 1);
+    updates.load(sent.clone(), at(20).mono);
+    let reply = updates.respond(&UpdatesRequest::default(), 7, at(50));
+    let (_, received) = crate::cluster::wire::loads(&reply).unwrap().remove(0);
+    assert_eq!(received, sent);
 }

@@ -67,7 +67,7 @@ fn edge_requests_count_once_and_include_those_that_no_endpoint_took() -> Result<
     tracker.record_tries(&[FEATURE_METADATA.to_owned()], &retried_load("payroll/eu"));
     record_text(
         &tracker,
-        &format!("payroll/eu\t{REGION}\t20\t0\t20\t240\t0\t0\tlater\npayroll/open\t\t5\t5\t0\t0\t0\t0\n"),
+        &format!("payroll/eu\t{REGION}\t20\t0\t20\t240\t0\t0\t0\t0\t0\tlater\npayroll/open\t\t5\t5\t0\t0\t0\t0\n"),
     );
     record_text(&tracker, "gone/all\t\t9\t9\t0\t0\t0\t0\npayroll/eu\tno/where\tmany\n");
     let impact = report(&tracker, at(1))?;

@@ -140,12 +140,11 @@ fn bursts_with_errors_count_together() {
 #[test]
 fn few_failures_count_only_if_they_are_most_requests_of_a_busy_edge_there() {
     let with = |more: Sent| [ejection_and_retries(), vec![more]].concat();
-    let failing_of_all = |edge: &'static str, second: u64, issued: u64| {
-        let row = row_after(&with(Sent { edge, second, issued, errors: 0 }), 100, 15).unwrap();
-        (row.failing, row.edges)
-    };
-    assert_eq!(failing_of_all("a", 7, 5), (1, 2), "most of that edge's requests succeed");
-    assert_eq!(failing_of_all("c", 14, 1), (2, 3), "an edge with one response counts too");
+    let successes = ["a", "b"].map(|edge| Sent { edge, second: 7, issued: 5, errors: 0 });
+    let mostly_served = [ejection_and_retries(), successes.to_vec()].concat();
+    assert_eq!(row_after(&mostly_served, 100, 15), None, "most requests succeed");
+    let row = row_after(&with(Sent { edge: "c", second: 14, issued: 1, errors: 0 }), 100, 15).unwrap();
+    assert_eq!((row.failing, row.edges), (2, 3), "an edge with one response counts too");
     assert_eq!(row_after(&ejection_and_retries(), 1, 15), None, "the service is quiet");
     let much_later = with(Sent { edge: "a", second: 76, issued: 3, errors: 3 });
     assert_eq!(row_after(&much_later, 100, 76), None, "the earlier failures are forgotten");
