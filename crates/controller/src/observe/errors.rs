@@ -101,7 +101,10 @@ impl ErrorRates {
     }
 
     pub(crate) fn record_statuses(&mut self, reported: &[ProxyStatuses], at: Mono) {
-        for statuses in reported.iter().filter(|_| at >= self.switchover_until) {
+        if at < self.switchover_until {
+            return;
+        }
+        for statuses in reported {
             if let Some(class) = self.classes.get_mut(&statuses.class) {
                 class.statuses.add(statuses);
             }
@@ -181,7 +184,7 @@ impl ErrorRates {
                     earlier.rate()
                 ));
             }
-            class.statuses.risen(name).filter(|_| self.is_drilling)
+            if self.is_drilling { class.statuses.risen(name) } else { None }
         })
     }
 }

@@ -97,7 +97,10 @@ pub(crate) fn evaluate(
         let Some(rest) = regions.get(&site) else { continue };
         let is_sticky = fleet.services[config.service.at()].upstream.affinity.is_some();
         let has_witnesses = sum.edges >= EDGES_MIN || (rest.edges == 1 && !is_sticky);
-        let Some(report) = sum.problem().filter(|_| has_witnesses) else { continue };
+        if !has_witnesses {
+            continue;
+        }
+        let Some(report) = sum.problem() else { continue };
         let siblings_healthy = siblings.get(&site).is_some_and(|s| s.mostly_healthy(sum));
         // Where all endpoints have errors, chance makes one look worse now and then.
         let is_shared = failures.iter().any(|f| (f.service, f.region) == site && f.health != Health::Healthy);
