@@ -297,7 +297,9 @@ impl Move {
     fn may_have_lost_users(&self, since: &[NameRates]) -> bool {
         let recent = &since[..WINDOWS[2].min(since.len())];
         let missing = total(&self.baseline) - total(recent);
-        missing > DOUBTFUL_DEVIATIONS * deviation(&self.baseline, recent) && self.explains(recent)
+        // No wait could settle a doubt about so few requests.
+        let had_users = total(&self.baseline) * self.baseline.len() as f64 >= REQUESTS_MIN;
+        had_users && missing > DOUBTFUL_DEVIATIONS * deviation(&self.baseline, recent) && self.explains(recent)
     }
 
     /// Whether the requests that are missing are those that left the sources: nearly all of them, or a large part.

@@ -38,6 +38,15 @@ fn drain_holds_until_its_users_arrive() {
     checks::all_invariants(&w).unwrap();
 }
 
+#[test]
+fn few_stray_requests_before_a_drain_hold_no_step() {
+    let mut w = World::settled(shop(&[("{ edge-de: 1, edge-nl: 1 }", "{ edge-de: 1 }, { edge-nl: 1 }")]));
+    report(&mut w, 4, &[("edge-de", 2), ("edge-nl", 0)]);
+    w.command(drain("group:edge-de")).unwrap();
+    report(&mut w, 60, &[("edge-de", 0), ("edge-nl", 0)]);
+    assert_eq!(share(&w, "edge-nl"), 10_000);
+}
+
 /// Starts a drain during a surge, which both edges feel. The surge ends, so the drain holds at its first step.
 fn held_after_surge() -> World {
     let mut w = World::settled(shop(&[("{ edge-de: 1, edge-nl: 1 }", "{ edge-de: 1 }, { edge-nl: 1 }")]));
