@@ -42,6 +42,7 @@ mod observations;
 mod opa;
 mod ownership;
 mod preflight;
+mod probed_fleet;
 mod prober_reports;
 mod problems;
 mod readiness;

@@ -1,6 +1,7 @@
 //! Turns gossip, load reports and xDS client events into controller inputs.
 
 use crate::cluster::Peers;
+use crate::discovery::Discovery;
 use crate::flags::Serve;
 use crate::impact::ImpactTracker;
 use crate::restarts::ProxyRestarts;
@@ -122,9 +123,16 @@ pub(crate) struct LoadForwarder {
     pub(crate) addresses: Arc<ArcSwap<EndpointAddressIndex>>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) impact: Arc<ImpactTracker>,
+    pub(crate) discovery: Arc<Discovery>,
 }
 
 impl LoadForwarder {
+    fn judge_pods(&self, load: &ClusterLoad) {
+        for locality in load.localities.iter().filter(|locality| judgement(&locality.metrics).is_none()) {
+            self.discovery.record_load(&load.cluster, locality);
+        }
+    }
+
     fn send(&self, load: LoadEvent) {
         self.peers.record_load(&load);
         if self.loads.try_send(Input::Load(load)).is_err() {
@@ -184,6 +192,9 @@ impl LoadObserver for LoadForwarder {
         let addresses = self.addresses.load();
         let rows = clusters.iter().flat_map(|load| endpoints(&addresses, load)).collect();
         let endpoints = EndpointLoads { revision: addresses.revision, rows };
+        for load in clusters.iter().filter(|load| addresses.has_comparable_pods(&load.cluster)) {
+            self.judge_pods(load);
+        }
         self.impact.record_abandoned(&node.client_features, &clusters);
         let classes = clusters.into_iter().map(|load| ClassLoad {
             class: load.cluster,

@@ -10,6 +10,7 @@ use crate::flags::Serve;
 use crate::metrics::Metrics;
 use crate::observations::LoadForwarder;
 use crate::preflight::PreflightService;
+use crate::probed_fleet::ProbedFleet;
 use crate::prober_reports::ReportService;
 use crate::runtime::{clock, progress_interval};
 use crate::stale_files::NarrowingRecorder;
@@ -107,9 +108,7 @@ pub(crate) async fn serve(mut flags: Serve, assets: &'static http::Assets) -> Re
     app.peers.report_relay.attach(gossip.envelope_port());
     let (fleet_out, fleet_in) = watch::channel(None);
     api_listener.open(&app);
-    let addresses = Arc::clone(&app.addresses);
-    let peers = Arc::clone(&app.peers);
-    let forwarder = LoadForwarder { loads: load_out.clone(), addresses, peers, impact: Arc::clone(&app.impact) };
+    let forwarder = load_forwarder(&app, load_out.clone());
     tasks.spawn(grpc(Arc::clone(&app), Arc::clone(&groups), forwarder, fleet_in, ending.clone()));
     tasks.spawn(observations::listen(app.inputs.clone(), Arc::clone(&app.gossip), outputs, gossip.snapshot()).map(Ok));
     let subscribers = observations::subscribers(
@@ -295,6 +294,16 @@ async fn wait_for_disconnects(engine: &Engine, limit: Duration) {
     }
 }
 
+fn load_forwarder(app: &App, loads: mpsc::Sender<Input>) -> LoadForwarder {
+    LoadForwarder {
+        loads,
+        addresses: Arc::clone(&app.addresses),
+        peers: Arc::clone(&app.peers),
+        impact: Arc::clone(&app.impact),
+        discovery: Arc::clone(&app.discovery),
+    }
+}
+
 /// Serves every gRPC service on the xDS port until `ending` is cancelled.
 async fn grpc(
     app: Arc<App>,
@@ -370,7 +379,7 @@ struct Loop {
     app: Arc<App>,
     controller: Controller,
     groups: Arc<Groups>,
-    fleet_out: watch::Sender<Option<Arc<Fleet>>>,
+    probed: ProbedFleet,
     /// Addresses of the published host names. Some names may have none.
     resolved: ResolvedHosts,
     publisher: Publisher,
@@ -412,7 +421,7 @@ impl Loop {
             controller,
             app,
             groups,
-            fleet_out,
+            probed: ProbedFleet::new(fleet_out),
             resolved: ResolvedHosts::new(),
             publisher: Publisher::default(),
             connect_timeouts,
@@ -521,6 +530,8 @@ impl Loop {
             self.app.discovery.announce(&model);
             self.app.cells.announce(&model);
         }
+        let acknowledged = if self.unacked { None } else { self.current.as_ref().map(|sent| sent.fleet.revision) };
+        self.probed.release(acknowledged, clock::mono());
         for answer in replies {
             self.run_effect(answer);
         }
@@ -572,9 +583,7 @@ impl Loop {
                 self.publish();
             }
             Effect::Suspects(request) => self.app.sweeps.send(request),
-            Effect::Targets(fleet) => {
-                self.fleet_out.send_replace(Some(fleet));
-            }
+            Effect::Targets(fleet) => self.probed.set(fleet, clock::mono()),
             Effect::Detected(DetectionLatency { kind, found, by, after }) => {
                 self.app.metrics.detection.with_label_values(&[kind, found, by]).observe(after.0 as f64 / 1_000.0);
             }

@@ -8,10 +8,12 @@
 //! - `witnesses` keeps one client or one kind from convicting a place alone.
 //! - [`Judge`] holds all three for one service, in a proxy.
 //! - [`Tally`] follows a place for the server, from a proxy's reports. For Envoy, it is the only judge.
+//! - [`Pods`] compares the tallies of discovered pods, which the server's plan does not know one by one.
 //!
 //! Times are durations since any fixed start. Paths and clients are kept only as hashes, and only in bounded tables.
 
 mod judge;
+mod pods;
 mod request;
 mod rules;
 mod score;
@@ -23,6 +25,7 @@ mod witnesses;
 mod tests;
 
 pub use judge::{Aspect, Judge, Verdict};
+pub use pods::Pods;
 pub use request::{Access, Attempt, Client, Failure, Kind, Place, Request};
 pub use rules::Rules;
 pub use tally::{Opinion, Results, Tally};

@@ -88,6 +88,8 @@ pub struct EndpointAddressIndex {
     by_service: BTreeMap<String, BTreeMap<SocketAddr, EndpointIx>>,
     /// The services for which [`Self::expects_answers`] holds.
     answering: BTreeSet<String>,
+    /// The services for which [`Self::has_comparable_pods`] holds.
+    with_pods: BTreeSet<String>,
 }
 
 impl EndpointAddressIndex {
@@ -117,7 +119,11 @@ impl EndpointAddressIndex {
             is_http1 && !service.routes.iter().any(Route::is_for_streams)
         };
         let answering = fleet.services.iter().filter(is_answering).map(|service| service.name.to_string()).collect();
-        Self { revision: fleet.revision, by_service, answering }
+        let pools = fleet.endpoints.iter().filter(|endpoint| endpoint.is_discovered());
+        let services = pools.map(|pool| &fleet.services[pool.service.at()]);
+        let comparable = services.filter(|service| service.upstream.affinity.is_none());
+        let with_pods = comparable.map(|service| service.name.to_string()).collect();
+        Self { revision: fleet.revision, by_service, answering, with_pods }
     }
 
     /// Whether a request to the cluster that Envoy has not counted as a success still waits for its response. That is not
@@ -125,6 +131,13 @@ impl EndpointAddressIndex {
     #[must_use]
     pub fn expects_answers(&self, cluster: &str) -> bool {
         cluster.split_once('/').is_some_and(|(service, _)| self.answering.contains(service))
+    }
+
+    /// Whether the cluster may have discovered pods that all get the same requests. With session affinity, one user's
+    /// errors all reach one pod.
+    #[must_use]
+    pub fn has_comparable_pods(&self, cluster: &str) -> bool {
+        cluster.split_once('/').is_some_and(|(service, _)| self.with_pods.contains(service))
     }
 
     /// The endpoint behind a cluster at `address`.

@@ -18,6 +18,7 @@
 mod batches;
 mod desired;
 mod evidence;
+mod failing;
 mod node_regions;
 mod reasons;
 mod saved;
@@ -34,6 +35,7 @@ pub(crate) use service::Agents;
 use crate::runtime::{clock, lock};
 use anyhow::anyhow;
 use dashmap::DashMap;
+use failing::FailingPods;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -41,6 +43,7 @@ use tidegate_controller::{AddressSet, ClusterUpdate, Model};
 use tidegate_domain::{DeploymentName, Discovered, Millis, Mono, Name, PoolKey, PoolObservation};
 use tidegate_proto::v1::{ClusterReport, FreeCapacity, WorkloadReport};
 use tidegate_volumes::VolumeRecord;
+use tidegate_xds::server::lrs::LocalityLoad;
 use tokio::sync::watch;
 use wire::ReportError;
 
@@ -104,6 +107,7 @@ pub(crate) struct Discovery {
     /// The Kubernetes cluster that each name is bound to. One lock, so that two agents cannot bind one cluster.
     ids: Mutex<BTreeMap<Name, String>>,
     streams: AtomicU64,
+    failing: FailingPods,
     /// Addresses have changed since the last [`Self::addresses`].
     dirty: AtomicBool,
     /// The snapshot from which desired states are derived.
@@ -145,10 +149,19 @@ impl Discovery {
         self.dirty.load(Ordering::Acquire)
     }
 
+    /// Counts the requests of a proxy that does not judge pods itself.
+    pub(crate) fn record_load(&self, cluster: &str, load: &LocalityLoad) {
+        if self.failing.record(cluster, load, clock::mono()) {
+            self.dirty.store(true, Ordering::Release);
+        }
+    }
+
     /// The addresses to publish under `model`. Also hands their samples to the probers.
     pub(crate) fn addresses(&self, model: &Model) -> Discovered {
         self.dirty.store(false, Ordering::Release);
-        self.forget_unconfigured(&pool_keys(model), clock::mono());
+        let now = clock::mono();
+        self.forget_unconfigured(&pool_keys(model), now);
+        self.failing.expire(now);
         let mut discovered = Discovered::new();
         for (index, spec) in model.fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()) {
             // A workload with managed volumes is served only by the pool that holds them.
@@ -159,7 +172,7 @@ impl Discovery {
             let Some(pool) = self.pools.get(&key) else { continue };
             let is_idle = pool.report.ready == 0 && model.state.pools.get(index.at()).is_some_and(|state| state.idle);
             if !is_idle {
-                discovered.insert(key, Arc::clone(pool.addresses.published()));
+                discovered.insert(key, self.failing.serving(&model.fleet, index, pool.addresses.published(), now));
             }
         }
         self.samples.send_if_modified(|sent| {
@@ -301,6 +314,9 @@ impl Discovery {
         let addresses_changed = after != before;
         pool.has_lost_address |=
             addresses_changed && before.all.iter().any(|old| after.all.binary_search(old).is_err());
+        if addresses_changed {
+            self.failing.follow(&before, &after);
+        }
         if addresses_changed || became_ready {
             self.dirty.store(true, Ordering::Release);
         }

@@ -2,6 +2,7 @@
 
 mod faults;
 mod healthy;
+mod pods;
 mod returns;
 
 use crate::{Access, Aspect, Attempt, Client, Failure, Judge, Kind, Place, Request, Rules};

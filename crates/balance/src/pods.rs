@@ -1,0 +1,107 @@
+//! Judges the pods that share a proxy's requests in one region, for proxies that do not judge.
+//!
+//! A pod is left out when its [`Tally`] is a verdict, and enough of its siblings have served in the meantime. A broken
+//! page or a shared dependency makes the siblings suspect too, so it removes nothing.
+
+use crate::tally::{Results, Tally};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A pod without traffic cannot prove its recovery, so it is tried again after this long.
+const FIRST_ABSENCE: Duration = Duration::from_secs(60);
+/// Each relapse doubles the absence, up to this. A pod that serves for as long has a clean record.
+const ABSENCE_MAX: Duration = Duration::from_mins(32);
+/// Bounds each table. More suspects than this are no fault of single pods.
+const PODS_MAX: usize = 256;
+
+#[derive(Debug, Clone, Copy)]
+struct Absence {
+    length: Duration,
+    until: Duration,
+}
+
+/// `Pod` identifies a pod, such as by its address.
+#[derive(Debug)]
+pub struct Pods<Pod> {
+    suspects: BTreeMap<Pod, Tally>,
+    /// When each pod that is not suspect last served. Kept only while there are suspects.
+    served: BTreeMap<Pod, Duration>,
+    absences: BTreeMap<Pod, Absence>,
+}
+
+impl<Pod> Default for Pods<Pod> {
+    fn default() -> Self {
+        Self { suspects: BTreeMap::new(), served: BTreeMap::new(), absences: BTreeMap::new() }
+    }
+}
+
+impl<Pod: Ord + Copy> Pods<Pod> {
+    /// Counts one report of one proxy. Returns the pods that are left out because of it.
+    pub fn record(&mut self, report: impl IntoIterator<Item = (Pod, Results)>, now: Duration) -> Vec<Pod> {
+        self.expire(now);
+        for (pod, results) in report {
+            // Requests that were sent before the pod was left out must not count against its next trial.
+            if !self.is_absent(pod, now) {
+                self.count(pod, results, now);
+            }
+        }
+        let convicted: Vec<Pod> = self.suspects.keys().copied().filter(|pod| self.fails_alone(*pod, now)).collect();
+        for pod in &convicted {
+            let length = self.absences.get(pod).map_or(FIRST_ABSENCE, |last| ABSENCE_MAX.min(last.length * 2));
+            self.absences.insert(*pod, Absence { length, until: now + length });
+            self.suspects.remove(pod);
+        }
+        convicted
+    }
+
+    fn count(&mut self, pod: Pod, results: Results, now: Duration) {
+        match Tally::after(self.suspects.remove(&pod), results, now) {
+            Some(tally) => {
+                self.served.remove(&pod);
+                if self.suspects.len() < PODS_MAX {
+                    self.suspects.insert(pod, tally);
+                }
+            }
+            None if results.successes > 0 && self.served.len() < PODS_MAX => {
+                self.served.insert(pod, now);
+            }
+            None => {}
+        }
+    }
+
+    /// Whether the suspect has a verdict, and the pods that served since are as many as those that fail or are absent.
+    fn fails_alone(&self, suspect: Pod, now: Duration) -> bool {
+        let tally = &self.suspects[&suspect];
+        let witnesses = || self.served.values().filter(|at| **at >= tally.began()).count();
+        tally.has_verdict_by_counts(Duration::ZERO) && witnesses() >= self.suspects.len() + self.absent(now).count()
+    }
+
+    /// Drops what no later verdict can depend on.
+    pub fn expire(&mut self, now: Duration) {
+        self.suspects.retain(|_, tally| !tally.has_lapsed(now));
+        let first_failure = self.suspects.values().map(Tally::began).min();
+        self.served.retain(|_, at| first_failure.is_some_and(|first| *at >= first));
+        self.absences.retain(|_, absence| now < absence.until + ABSENCE_MAX);
+    }
+
+    /// Clears the record of pods that are gone, because new ones may get their addresses.
+    pub fn forget(&mut self, is_gone: impl Fn(&Pod) -> bool) {
+        self.suspects.retain(|pod, _| !is_gone(pod));
+        self.served.retain(|pod, _| !is_gone(pod));
+        self.absences.retain(|pod, _| !is_gone(pod));
+    }
+
+    fn is_absent(&self, pod: Pod, now: Duration) -> bool {
+        self.absences.get(&pod).is_some_and(|absence| now < absence.until)
+    }
+
+    /// The pods that should get no requests.
+    pub fn absent(&self, now: Duration) -> impl Iterator<Item = Pod> {
+        self.absences.keys().copied().filter(move |pod| self.is_absent(*pod, now))
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.suspects.is_empty() && self.absences.is_empty()
+    }
+}
