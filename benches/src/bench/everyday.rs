@@ -32,6 +32,7 @@
 //! | `healthy-detours` | Requests that left the preferred cloud or ran twice, and moves of weights, without a fault |
 //! | `avoidable-ratio` | The ratio for all events but cut bodies and surges |
 //! | `hidden-errors-ratio`, `hang-ratio` | The ratios for 500s behind a passing check, and for hangs alone |
+//! | `movable-ratio` | `avoidable-ratio` without Kubernetes, whose application has local data and so takes no detour |
 //! | `unseen-harm` | Episodes in which `status` said `ok` after over 5% of requests failed in each 5 s of 15 |
 //! | `worse-than-baseline` | Episodes with more failures than HAProxy, by over five requests and one second's traffic |
 //! | `better.*`, `equal.*`, `worse.*` | Episodes with events, by the same measure |

@@ -69,15 +69,17 @@ fn healthy_row(proxy: Proxy, healthy: &[&Outcome]) -> BenchRow {
     BenchRow { method: Some(method), ..row }
 }
 
-fn ratio_rows(proxy: Proxy, faulty: &[&Outcome]) -> [BenchRow; 3] {
+fn ratio_rows(proxy: Proxy, faulty: &[&Outcome]) -> [BenchRow; 4] {
     let comparable =
         select(faulty, |episode| episode.has_only(|kind| !matches!(kind, EventKind::CutBodies | EventKind::Surge)));
     let hidden_errors = select(faulty, |episode| episode.has_only(EventKind::is_hidden_error));
     let hangs = select(faulty, |episode| episode.has_only(EventKind::is_hang));
+    let movable = select(&comparable, |episode| !episode.fleet.has_pods());
     [
         ratio_row("avoidable-ratio", proxy, &comparable),
         ratio_row("hidden-errors-ratio", proxy, &hidden_errors),
         ratio_row("hang-ratio", proxy, &hangs),
+        ratio_row("movable-ratio", proxy, &movable),
     ]
 }
 
