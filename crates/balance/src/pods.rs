@@ -24,7 +24,7 @@ struct Absence {
 #[derive(Debug)]
 pub struct Pods<Pod> {
     suspects: BTreeMap<Pod, Tally>,
-    /// When each pod that is not suspect last served. Kept only while there are suspects.
+    /// When each pod without notable failures last served. Kept only while there are suspects.
     served: BTreeMap<Pod, Duration>,
     absences: BTreeMap<Pod, Absence>,
 }
@@ -55,25 +55,30 @@ impl<Pod: Ord + Copy> Pods<Pod> {
     }
 
     fn count(&mut self, pod: Pod, results: Results, now: Duration) {
-        match Tally::after(self.suspects.remove(&pod), results, now) {
-            Some(tally) => {
-                self.served.remove(&pod);
-                if self.suspects.len() < PODS_MAX {
-                    self.suspects.insert(pod, tally);
-                }
-            }
-            None if results.successes > 0 && self.served.len() < PODS_MAX => {
-                self.served.insert(pod, now);
-            }
-            None => {}
+        let tally = Tally::after(self.suspects.remove(&pod), results, now);
+        if let Some(tally) = tally
+            && self.suspects.len() < PODS_MAX
+        {
+            self.suspects.insert(pod, tally);
+        }
+        if tally.is_some_and(|tally| tally.is_notable()) {
+            self.served.remove(&pod);
+        } else if results.failures == 0 && results.successes > 0 && self.served.len() < PODS_MAX {
+            self.served.insert(pod, now);
         }
     }
 
     /// Whether the suspect has a verdict, and the pods that served since are as many as those that fail or are absent.
+    ///
+    /// A pod that fails at once draws nearly all requests, so its siblings cannot make up for a stray failure.
     fn fails_alone(&self, suspect: Pod, now: Duration) -> bool {
         let tally = &self.suspects[&suspect];
-        let witnesses = || self.served.values().filter(|at| **at >= tally.began()).count();
-        tally.has_verdict_by_counts(Duration::ZERO) && witnesses() >= self.suspects.len() + self.absent(now).count()
+        if !tally.has_verdict_by_counts(Duration::ZERO) {
+            return false;
+        }
+        let witnesses = self.served.values().filter(|at| **at >= tally.began()).count();
+        let failing = self.suspects.values().filter(|other| other.is_notable()).count();
+        witnesses >= failing + self.absent(now).count()
     }
 
     /// Drops what no later verdict can depend on.

@@ -105,6 +105,12 @@ impl Tally {
         let first = earlier.map_or(now, |verdict| verdict.first);
         let is_or_was_failing = opinion == Opinion::Failing || was_failing;
         self.verdict = if is_or_was_failing { Some(Reported { first, last: now }) } else { earlier };
+        if was_failing && opinion == Opinion::Serving {
+            // Its trials have succeeded, so the counts describe a fault that is over.
+            self.requests = 0;
+            self.failures = 0;
+            self.began = now;
+        }
         self.opinion = opinion;
     }
 
@@ -139,6 +145,12 @@ impl Tally {
     #[must_use]
     pub fn is_current(&self, period: Duration, now: Duration) -> bool {
         now <= self.last_failure + if self.opinion == Opinion::Failing { GAP_MAX } else { period }
+    }
+
+    /// Whether it has more than a stray failure.
+    #[must_use]
+    pub(crate) fn is_notable(&self) -> bool {
+        self.failures >= FAILURES_MIN
     }
 
     /// Whether a proxy that does not judge has seen most requests fail for `period`, however few they were.
@@ -212,6 +224,8 @@ mod tests {
         assert!(!has_verdict(trials(29)));
         assert!(has_verdict(trials(30)));
         assert!(!has_verdict(trials(30).chain([(31, 100, 0, Opinion::Serving)])), "its trials succeeded");
+        let acquitted = (0..8).map(|second| (second, 0, 10, Opinion::Failing)).chain([(8, 1, 0, Opinion::Serving)]);
+        assert!(!has_verdict(acquitted), "nor do the earlier counts last");
         assert!(has_verdict([0, 40].map(|second| (second, 0, 1, Opinion::Failing))), "rare trials");
         let unrenewed = (0..=34).map(|second| (second, 100, u64::from(second == 0), Opinion::Failing));
         assert!(!has_verdict(unrenewed));

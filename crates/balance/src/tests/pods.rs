@@ -48,6 +48,14 @@ fn sibling_that_has_not_served_since_is_no_witness() {
 }
 
 #[test]
+fn starved_sibling_with_a_stray_failure_is_a_witness() {
+    let mut pods = Pods::default();
+    pods.record([(1, Results { failures: 1, ..Results::default() })], SECOND);
+    assert_eq!(run(&mut pods, 1..5, &[10]), [0; 0]);
+    assert_eq!(pods.record([(1, Results { successes: 1, ..Results::default() })], SECOND * 5), [0]);
+}
+
+#[test]
 fn new_pod_at_the_same_address_starts_clean() {
     let mut pods = Pods::default();
     assert_eq!(run(&mut pods, 0..5, &[10, 0]), [0]);
