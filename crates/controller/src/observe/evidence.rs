@@ -212,7 +212,10 @@ impl Edge {
         let period = if endpoint.is_some() { Duration::ZERO } else { WINDOW };
         // A quiet service has few requests anywhere, and one user's reloads could be most of them.
         let sent = self.sent_to(service, now);
-        let has_verdict = tally.has_lasting_verdict() || (tally.has_verdict_by_counts(period) && sent >= QUIET);
+        // While detours serve the users, only a lasting verdict is worth a change of the plan.
+        let is_detoured = tally.opinion() == Opinion::Failing && recent.counts.issued.saturating_mul(2) <= sent;
+        let has_verdict_by_counts = tally.has_verdict_by_counts(period) && sent >= QUIET && !is_detoured;
+        let has_verdict = tally.has_lasting_verdict() || has_verdict_by_counts;
         let is_lasting = has_verdict || (tally.keeps_failing(WINDOW) && sent >= TrafficStats::SAMPLES_MIN);
         let age = elapsed(now).saturating_sub(tally.began());
         let is_significant = is_lasting || (age >= ERROR_RUN && tally.requests() >= TrafficStats::SAMPLES_MIN);

@@ -3,7 +3,7 @@
 use super::*;
 use crate::observe::demand::Demand;
 use crate::observe::fixtures::{at, class_load, fleet, region_load, reported};
-use crate::protocol::input::{EndpointLoad, EndpointLoads, Judgement, RegionLoad};
+use crate::protocol::input::{ClassLoad, EndpointLoad, EndpointLoads, Judgement, RegionLoad};
 use std::time::{Duration, Instant};
 use tidegate_domain::{Name, RegionIx};
 
@@ -168,6 +168,22 @@ fn errors_that_an_edge_puts_down_to_one_page_are_shown_but_degrade_nothing() {
         }
         let row = window.traffic(at(9_000)).0[0];
         assert_eq!((row.errors, row.degraded), (180, u32::from(!are_errors_isolated)));
+    }
+}
+
+#[test]
+fn many_failures_are_no_verdict_while_detours_serve_the_users() {
+    for (elsewhere, verdicts) in [(20, 0), (0, 1)] {
+        let (fleet, mut window) = (fleet(), TrafficWindow::default());
+        let judgement = Some(Judgement { endpoints: 2, failing: 2, are_errors_isolated: false });
+        let failing = RegionLoad { judgement, ..region_load(REGION, 5, 5) };
+        let regions = vec![failing.clone(), region_load("gcp/europe-west4", elsewhere, 0)];
+        let load = ClassLoad { regions, ..class_load("payroll/eu", failing) };
+        for second in 0..10 {
+            record(&mut window, &fleet, &reported("a", 1, vec![load.clone()]), second * 1_000);
+        }
+        let rows = window.traffic(at(9_000)).0;
+        assert_eq!(rows.iter().map(|row| row.verdicts).sum::<u32>(), verdicts, "{elsewhere} a second elsewhere");
     }
 }
 
