@@ -31,6 +31,8 @@ pub(crate) enum Suspicion {
     Unproven,
     /// It has no verdict yet, but this kind of request hardly ever fails.
     Likely,
+    /// It has a verdict, and a sibling's latest request succeeded.
+    FailingAlone,
     /// It has a verdict, and another endpoint has none.
     Failing,
     /// Every endpoint is failing, or this kind of request usually fails.
@@ -50,15 +52,14 @@ pub(crate) enum Reach {
 pub(crate) fn after_status(method: &Method, on: RetryOn, status: u16, suspicion: Suspicion) -> Option<Reach> {
     let is_by_policy = may_retry(method, on, Failure::Status(status));
     let is_named = may_retry(method, RetryOn { gateway_error: false, ..on }, Failure::Status(status));
+    let is_by_verdict = may_retry(method, RetryOn { any_5xx: on.gateway_error, ..on }, Failure::Status(status));
     match suspicion {
         _ if is_named => Some(Reach::Anywhere),
         Suspicion::Unjudged => is_by_policy.then_some(Reach::Anywhere),
         Suspicion::Unproven => is_by_policy.then_some(Reach::Region),
         Suspicion::Likely => is_by_policy.then_some(Reach::RegionFirst),
-        Suspicion::Failing => {
-            let on = RetryOn { any_5xx: on.gateway_error, ..on };
-            may_retry(method, on, Failure::Status(status)).then_some(Reach::Anywhere)
-        }
+        Suspicion::FailingAlone => is_by_verdict.then_some(Reach::RegionFirst),
+        Suspicion::Failing => is_by_verdict.then_some(Reach::Anywhere),
         Suspicion::NoBetterPlace => None,
     }
 }
@@ -112,6 +113,7 @@ mod tests {
         let reach = |on, suspicion| [500, 503].map(|status| after_status(&Method::GET, on, status, suspicion));
         assert_eq!(reach(typical, Suspicion::Unproven), [None, Some(Reach::Region)]);
         assert_eq!(reach(typical, Suspicion::Likely), [None, Some(Reach::RegionFirst)]);
+        assert_eq!(reach(typical, Suspicion::FailingAlone), [Some(Reach::RegionFirst); 2]);
         assert_eq!(reach(typical, Suspicion::Failing), [Some(Reach::Anywhere); 2]);
         assert_eq!(reach(typical, Suspicion::NoBetterPlace), [None; 2]);
         assert_eq!(reach(typical, Suspicion::Unjudged), [None, Some(Reach::Anywhere)]);

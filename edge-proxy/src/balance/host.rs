@@ -90,7 +90,7 @@ impl Host {
         self.is_retired.load(Ordering::Relaxed)
     }
 
-    pub(super) fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
     }
 

@@ -136,6 +136,14 @@ impl Cluster {
         self.hosts().any(|host| host.address != to.address && host.is(Standing::Serving, Access::Read))
     }
 
+    /// Whether an endpoint of `region` has no verdict on its reads, and fits.
+    pub(crate) fn has_sibling(&self, region: &str, fits: HostFilter<'_>) -> bool {
+        let localities = self.localities.iter().filter(|locality| &*locality.region == region && locality.is_usable());
+        localities
+            .flat_map(|locality| &locality.hosts)
+            .any(|host| host.is(Standing::Serving, Access::Read) && fits(host))
+    }
+
     fn has_serving_host(&self, access: Access) -> bool {
         self.hosts().any(|host| host.is(Standing::Serving, access))
     }

@@ -206,13 +206,24 @@ impl Attempt {
         latest.judge(is_hopeless) && latest.has_alternative(&self.host)
     }
 
+    /// Whether a sibling has answered a read since this one was sent, so that the region as a whole does not hang.
+    pub(crate) fn has_responsive_sibling(&self, shared: &Shared) -> bool {
+        let Some(latest) = shared.cluster(&self.cluster.spec.name) else { return false };
+        latest.has_sibling(self.region(), &|sibling| {
+            let there = tidegate_balance::Attempt { place: sibling.place, ..self.judged() };
+            latest.judge(|judge| judge.has_answered_since(&there))
+        })
+    }
+
     /// What is known about the place of a read that got an error response.
     pub(crate) fn suspicion(&self, shared: &Shared) -> Suspicion {
         let latest = shared.cluster(&self.cluster.spec.name);
         let Some(latest) = latest.filter(|latest| latest.spec.ejection.is_some()) else { return Suspicion::Unjudged };
         let is_down = !latest.down_time(&self.host).is_zero();
         let has_verdict = is_down || latest.judge(|judge| judge.verdict(self.host.place, Access::Read).is_some());
-        if has_verdict && latest.has_alternative(&self.host) {
+        if has_verdict && latest.has_sibling(self.region(), &|sibling| !sibling.has_failed()) {
+            Suspicion::FailingAlone
+        } else if has_verdict && latest.has_alternative(&self.host) {
             Suspicion::Failing
         } else if has_verdict || latest.judge(|judge| judge.usually_fails(self.request.kind)) {
             Suspicion::NoBetterPlace

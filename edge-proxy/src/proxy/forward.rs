@@ -305,7 +305,8 @@ impl<'a, 'r> Forwarding<'a, 'r> {
             Stop::Stuck => {
                 attempt.abandoned(&self.client.shared);
                 attempt.add_to(&mut self.tried);
-                self.tried.only_region = None;
+                let stays = attempt.has_responsive_sibling(&self.client.shared);
+                self.tried.only_region = stays.then(|| Arc::clone(attempt.region()));
                 self.count_retry("overdue");
                 Ok(Step::Retry)
             }
