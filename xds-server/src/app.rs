@@ -456,7 +456,7 @@ impl EvidenceSource for App {
     }
 
     fn failed_drill(&self, location: &str) -> Option<String> {
-        self.drills.history(location).failure
+        self.drills.failure(location)
     }
 }
 

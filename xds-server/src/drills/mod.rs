@@ -78,6 +78,14 @@ impl Drills {
         lock(&self.histories).get(location).cloned().unwrap_or_default()
     }
 
+    /// Describes a failed drill of this provider or region, or of one that overlaps with it. They share receivers, and
+    /// the proxies' reports alone would take a drill's 404s for proof that those work.
+    pub(crate) fn failure(&self, location: &str) -> Option<String> {
+        let histories = lock(&self.histories);
+        let mut overlapping = histories.iter().filter(|(drilled, _)| overlap(drilled, location));
+        overlapping.find_map(|(_, history)| history.failure.clone())
+    }
+
     /// The stored reports, newest first.
     pub(crate) async fn reports(&self) -> Result<Vec<api::DrillReport>, Box<ApiError>> {
         let records =
@@ -313,4 +321,21 @@ async fn take_sample(model: Arc<Model>, report: &api::DrillReport, priced_genera
         sample.price = tokio::task::spawn_blocking(move || price(&model, scope, now)).await.ok().flatten();
     }
     sample
+}
+
+/// Whether two locations are the same, or a provider and one of its regions.
+fn overlap(one: &str, other: &str) -> bool {
+    let contains = |provider: &str, region: &str| region.split_once('/').is_some_and(|(own, _)| own == provider);
+    one == other || contains(one, other) || contains(other, one)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn provider_overlaps_with_its_own_regions_only() {
+        assert!(overlap("aws", "aws") && overlap("aws", "aws/a") && overlap("aws/a", "aws"));
+        assert!(!overlap("aws/a", "aws/b") && !overlap("aws", "aws-gov/a"));
+    }
 }

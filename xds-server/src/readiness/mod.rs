@@ -55,7 +55,7 @@ pub(crate) trait EvidenceSource: Send + Sync {
     fn evidence(&self, model: &Model, losses: &[Loss<'_>], now: Mono) -> Evidence;
     /// The end of the last complete drill of `location`, in Unix milliseconds.
     fn last_drilled(&self, location: &str) -> Option<i64>;
-    /// Describes a drill of `location` that errors ended, unless one has been completed since.
+    /// Describes a drill that errors ended and that concerns `location`, unless it has been completed since.
     fn failed_drill(&self, location: &str) -> Option<String>;
 }
 
@@ -63,7 +63,7 @@ pub(crate) trait EvidenceSource: Send + Sync {
 fn add_drills(loss: &mut LossReadiness, source: &dyn EvidenceSource) {
     loss.last_drilled_ms = source.last_drilled(&loss.location);
     if let Some(failure) = source.failed_drill(&loss.location) {
-        let reason = format!("{failure}; fix the cause, and complete another drill");
+        let reason = format!("{failure}; fix the cause, and complete that drill again");
         loss.items.push(ReadinessItem::unverified(ItemKind::Receivers, format!("drill of {}", loss.location), reason));
         loss.items.sort_by_key(|item| item.kind);
         loss.protection = Protection::of(&loss.items);
