@@ -11,6 +11,8 @@ use std::time::Duration;
 const FIRST_ABSENCE: Duration = Duration::from_secs(60);
 /// Each relapse doubles the absence, up to this. A pod that serves for as long has a clean record.
 const ABSENCE_MAX: Duration = Duration::from_mins(32);
+/// A pod must fail, and its siblings serve, for this long. A reset connection or the end of a shared fault is shorter.
+const PERIOD: Duration = Duration::from_secs(1);
 /// Bounds each table. More suspects than this are no fault of single pods.
 const PODS_MAX: usize = 256;
 
@@ -20,12 +22,19 @@ struct Absence {
     until: Duration,
 }
 
+/// The first and the last report in which a pod served, since it last had notable failures.
+#[derive(Debug, Clone, Copy)]
+struct Served {
+    first: Duration,
+    last: Duration,
+}
+
 /// `Pod` identifies a pod, such as by its address.
 #[derive(Debug)]
 pub struct Pods<Pod> {
     suspects: BTreeMap<Pod, Tally>,
-    /// When each pod without notable failures last served. Kept only while there are suspects.
-    served: BTreeMap<Pod, Duration>,
+    /// Kept only while there are suspects.
+    served: BTreeMap<Pod, Served>,
     absences: BTreeMap<Pod, Absence>,
 }
 
@@ -39,13 +48,18 @@ impl<Pod: Ord + Copy> Pods<Pod> {
     /// Counts one report of one proxy. Returns the pods that are left out because of it.
     pub fn record(&mut self, report: impl IntoIterator<Item = (Pod, Results)>, now: Duration) -> Vec<Pod> {
         self.expire(now);
+        let mut convicted = Vec::new();
         for (pod, results) in report {
             // Requests that were sent before the pod was left out must not count against its next trial.
-            if !self.is_absent(pod, now) {
-                self.count(pod, results, now);
+            if self.is_absent(pod, now) {
+                continue;
+            }
+            self.count(pod, results, now);
+            if results.failures > results.successes {
+                convicted.push(pod);
             }
         }
-        let convicted: Vec<Pod> = self.suspects.keys().copied().filter(|pod| self.fails_alone(*pod, now)).collect();
+        convicted.retain(|pod| self.fails_alone(*pod, now));
         for pod in &convicted {
             let length = self.absences.get(pod).map_or(FIRST_ABSENCE, |last| ABSENCE_MAX.min(last.length * 2));
             self.absences.insert(*pod, Absence { length, until: now + length });
@@ -63,8 +77,11 @@ impl<Pod: Ord + Copy> Pods<Pod> {
         }
         if tally.is_some_and(|tally| tally.is_notable()) {
             self.served.remove(&pod);
-        } else if results.failures == 0 && results.successes > 0 && self.served.len() < PODS_MAX {
-            self.served.insert(pod, now);
+            return;
+        }
+        let has_room = self.served.len() < PODS_MAX || self.served.contains_key(&pod);
+        if results.failures == 0 && results.successes > 0 && has_room {
+            self.served.entry(pod).or_insert(Served { first: now, last: now }).last = now;
         }
     }
 
@@ -72,11 +89,11 @@ impl<Pod: Ord + Copy> Pods<Pod> {
     ///
     /// A pod that fails at once draws nearly all requests, so its siblings cannot make up for a stray failure.
     fn fails_alone(&self, suspect: Pod, now: Duration) -> bool {
-        let tally = &self.suspects[&suspect];
-        if !tally.has_verdict_by_counts(Duration::ZERO) {
+        let Some(tally) = self.suspects.get(&suspect).filter(|tally| tally.has_verdict_by_counts(PERIOD)) else {
             return false;
-        }
-        let witnesses = self.served.values().filter(|at| **at >= tally.began()).count();
+        };
+        let is_witness = |served: &&Served| served.last >= tally.began() && served.first + PERIOD <= now;
+        let witnesses = self.served.values().filter(is_witness).count();
         let failing = self.suspects.values().filter(|other| other.is_notable()).count();
         witnesses >= failing + self.absent(now).count()
     }
@@ -85,7 +102,7 @@ impl<Pod: Ord + Copy> Pods<Pod> {
     pub fn expire(&mut self, now: Duration) {
         self.suspects.retain(|_, tally| !tally.has_lapsed(now));
         let first_failure = self.suspects.values().map(Tally::began).min();
-        self.served.retain(|_, at| first_failure.is_some_and(|first| *at >= first));
+        self.served.retain(|_, served| first_failure.is_some_and(|first| served.last >= first));
         self.absences.retain(|_, absence| now < absence.until + ABSENCE_MAX);
     }
 

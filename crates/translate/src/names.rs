@@ -121,7 +121,8 @@ impl EndpointAddressIndex {
         let answering = fleet.services.iter().filter(is_answering).map(|service| service.name.to_string()).collect();
         let pools = fleet.endpoints.iter().filter(|endpoint| endpoint.is_discovered());
         let services = pools.map(|pool| &fleet.services[pool.service.at()]);
-        let comparable = services.filter(|service| service.upstream.affinity.is_none());
+        let judged = services.filter(|service| service.upstream.eject_after != Some(0));
+        let comparable = judged.filter(|service| service.upstream.affinity.is_none());
         let with_pods = comparable.map(|service| service.name.to_string()).collect();
         Self { revision: fleet.revision, by_service, answering, with_pods }
     }
@@ -133,8 +134,8 @@ impl EndpointAddressIndex {
         cluster.split_once('/').is_some_and(|(service, _)| self.answering.contains(service))
     }
 
-    /// Whether the cluster may have discovered pods that all get the same requests. With session affinity, one user's
-    /// errors all reach one pod.
+    /// Whether the cluster may have discovered pods that all get the same requests, and that may be ejected. With session
+    /// affinity, one user's errors all reach one pod.
     #[must_use]
     pub fn has_comparable_pods(&self, cluster: &str) -> bool {
         cluster.split_once('/').is_some_and(|(service, _)| self.with_pods.contains(service))

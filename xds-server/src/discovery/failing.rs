@@ -2,10 +2,11 @@
 //!
 //! Each server judges by the reports of its own proxies, and stores nothing. `edge-proxy` avoids such pods by itself.
 
+use crate::runtime::lock;
 use dashmap::DashMap;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_balance::{Opinion, Pods, Results};
 use tidegate_domain::{Fleet, Mono, PoolAddresses, PoolIx};
@@ -23,6 +24,8 @@ struct Siblings {
 pub(super) struct FailingPods {
     /// Only those with recent failures.
     pods: DashMap<Siblings, Pods<SocketAddr>>,
+    /// The addresses that pools have lost since the last [`Self::expire`].
+    gone: Mutex<BTreeSet<SocketAddr>>,
 }
 
 impl FailingPods {
@@ -33,28 +36,27 @@ impl FailingPods {
             return false;
         }
         let results = |pod: &EndpointLoad| {
-            // A request that still waits has not failed yet, but has not succeeded either.
-            let successes = pod.issued.saturating_sub(pod.errors).min(load.successful);
-            (pod.address, Results { successes, failures: pod.errors, opinion: Opinion::None })
+            (pod.address, Results { successes: pod.successful, failures: pod.errors, opinion: Opinion::None })
         };
         let convicted = self.pods.entry(siblings).or_default().record(load.endpoints.iter().map(results), elapsed(now));
         for pod in &convicted {
-            tracing::warn!(%pod, class = cluster, region = load.region, "leaving out a pod that fails its requests");
+            tracing::warn!(%pod, class = cluster, region = load.region, "a pod fails its requests, and is left out if its pool can spare it");
         }
         !convicted.is_empty()
     }
 
     pub(super) fn expire(&self, now: Mono) {
+        let gone = std::mem::take(&mut *lock(&self.gone));
         self.pods.retain(|_, pods| {
+            pods.forget(|pod| gone.contains(pod));
             pods.expire(elapsed(now));
             !pods.is_empty()
         });
     }
 
-    /// Forgets the pods that a pool has lost.
+    /// Notes the pods that a pool has lost. Thousands of pools may change at once, so they are forgotten together.
     pub(super) fn follow(&self, before: &PoolAddresses, after: &PoolAddresses) {
-        let is_gone = |pod: &SocketAddr| before.all.binary_search(pod).is_ok() && after.all.binary_search(pod).is_err();
-        self.pods.iter_mut().for_each(|mut pods| pods.forget(is_gone));
+        lock(&self.gone).extend(before.all.iter().filter(|pod| after.all.binary_search(pod).is_err()));
     }
 
     /// The addresses of `pool` that should get requests.
@@ -76,13 +78,14 @@ impl FailingPods {
     }
 }
 
-/// Leaves out nothing if the pool has shrunk so far that less than half of it would remain.
+/// Leaves out at most half of the pool, however far it has shrunk.
 fn without(pool: &Arc<PoolAddresses>, absent: &BTreeSet<SocketAddr>) -> Arc<PoolAddresses> {
-    let count = absent.iter().filter(|pod| pool.all.binary_search(pod).is_ok()).count();
-    if count == 0 || count * 2 > pool.all.len() {
+    let own = absent.iter().filter(|pod| pool.all.binary_search(pod).is_ok());
+    let left_out: BTreeSet<&SocketAddr> = own.take(pool.all.len() / 2).collect();
+    if left_out.is_empty() {
         return Arc::clone(pool);
     }
-    let all = pool.all.iter().copied().filter(|pod| !absent.contains(pod)).collect();
+    let all = pool.all.iter().copied().filter(|pod| !left_out.contains(pod)).collect();
     Arc::new(PoolAddresses { all, sample: pool.sample.clone(), ready: pool.ready })
 }
 
@@ -100,15 +103,24 @@ mod tests {
 
     /// The first pod fails 30 requests. The second was sent 30, and has answered `successful` of them.
     fn load(successful: u64) -> LocalityLoad {
-        let row = |number, errors| EndpointLoad { address: pod(number), issued: 30, errors, metrics: Vec::new() };
-        let endpoints = vec![row(1, 30), row(2, 0)];
+        let row = |number, successful, errors| EndpointLoad {
+            address: pod(number),
+            issued: 30,
+            successful,
+            errors,
+            metrics: Vec::new(),
+        };
+        let endpoints = vec![row(1, 0, 30), row(2, successful, 0)];
         LocalityLoad { issued: 60, errors: 30, successful, endpoints, ..LocalityLoad::default() }
     }
 
     #[test]
     fn sibling_that_hangs_convicts_no_pod() {
-        assert!(FailingPods::default().record("shop/web", &load(30), Mono(0)));
-        assert!(!FailingPods::default().record("shop/web", &load(0), Mono(0)));
+        for (successful, is_convicted) in [(30, true), (0, false)] {
+            let failing = FailingPods::default();
+            assert!(!failing.record("shop/web", &load(successful), Mono(0)));
+            assert_eq!(failing.record("shop/web", &load(successful), Mono(1_000_000_000)), is_convicted);
+        }
     }
 
     #[test]

@@ -52,7 +52,26 @@ fn starved_sibling_with_a_stray_failure_is_a_witness() {
     let mut pods = Pods::default();
     pods.record([(1, Results { failures: 1, ..Results::default() })], SECOND);
     assert_eq!(run(&mut pods, 1..5, &[10]), [0; 0]);
-    assert_eq!(pods.record([(1, Results { successes: 1, ..Results::default() })], SECOND * 5), [0]);
+    pods.record([(1, Results { successes: 1, ..Results::default() })], SECOND * 5);
+    assert_eq!(run(&mut pods, 6..7, &[10]), [0]);
+}
+
+#[test]
+fn pod_that_has_fewer_requests_after_a_shared_fault_stays() {
+    let mut pods = Pods::default();
+    run(&mut pods, 0..5, &[10, 10]);
+    for second in 5..15 {
+        let serves = |successes| Results { successes, ..Results::default() };
+        assert_eq!(pods.record([(0, serves(20)), (1, serves(2))], SECOND * second), [0; 0]);
+    }
+}
+
+#[test]
+fn one_burst_of_failures_removes_nothing() {
+    let mut pods = Pods::default();
+    let burst = Results { failures: 100, ..Results::default() };
+    pods.record([(0, burst), (1, Results { successes: 10, ..Results::default() })], SECOND * 30);
+    assert_eq!(run(&mut pods, 31..40, &[0, 0]), [0; 0]);
 }
 
 #[test]

@@ -65,6 +65,8 @@ pub struct EndpointLoad {
     pub address: SocketAddr,
     /// Requests issued in the interval.
     pub issued: u64,
+    /// Requests that succeeded in the interval.
+    pub successful: u64,
     /// Requests that failed with an endpoint error in the interval.
     pub errors: u64,
     /// See [`LocalityLoad::metrics`].
@@ -296,7 +298,8 @@ fn endpoint(stats: UpstreamEndpointStats) -> Option<EndpointLoad> {
     }
     let mut metrics = Vec::new();
     add_metrics(&mut metrics, stats.load_metric_stats);
-    Some(EndpointLoad { address: socket(stats.address?)?, issued, errors, metrics })
+    let successful = stats.total_successful_requests;
+    Some(EndpointLoad { address: socket(stats.address?)?, issued, successful, errors, metrics })
 }
 
 pub(super) fn socket(target: Address) -> Option<SocketAddr> {
@@ -436,7 +439,7 @@ mod tests {
     fn decodes_golden_edge_reports() {
         let metrics = || vec![MetricLoad { name: "tidegate.response_ms".to_owned(), finished: 2, total: 430.0 }];
         let address = SocketAddr::from(([192, 0, 2, 7], 8080));
-        let endpoint = EndpointLoad { address, issued: 5, errors: 1, metrics: Vec::new() };
+        let endpoint = EndpointLoad { address, issued: 5, successful: 2, errors: 1, metrics: Vec::new() };
         let files = [
             (&include_bytes!("../../../../edge-proxy/golden/load-report")[..], Vec::new()),
             (&include_bytes!("../../../../edge-proxy/golden/load-report-endpoints")[..], vec![endpoint]),

@@ -193,6 +193,7 @@ async fn endpoints_are_reported_by_address_and_bounded() {
     out.send(report(vec![with("a", first), with("b", second), with("c", third)])).await.unwrap();
     let LoadEvent::Reported(_, clusters) = next_event(&mut events).await else { panic!("no report") };
     let load = |address: &str, issued, errors| EndpointLoad {
+        successful: 0,
         address: address.parse().unwrap(),
         issued,
         errors,
