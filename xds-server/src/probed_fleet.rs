@@ -28,14 +28,13 @@ impl ProbedFleet {
     }
 
     pub(crate) fn set(&mut self, fleet: Arc<Fleet>, now: Mono) {
-        // Reports count only for the last two revisions, so the probers must not fall further behind.
-        if let Some(earlier) = self.waiting.take_if(|waiting| waiting.fleet.revision != fleet.revision) {
+        // Reports count only for the last two configurations, so the probers must not fall further behind.
+        if let Some(earlier) = self.waiting.take() {
             self.probers.send_replace(Some(earlier.fleet));
         }
         let changes_ingress = self.probers.borrow().as_ref().is_some_and(|probed| probed.ingress != fleet.ingress);
         if changes_ingress {
-            let until = self.waiting.as_ref().map_or(now + WAIT_MAX, |waiting| waiting.until);
-            self.waiting = Some(Waiting { fleet, until });
+            self.waiting = Some(Waiting { fleet, until: now + WAIT_MAX });
         } else {
             self.probers.send_replace(Some(fleet));
         }
@@ -43,7 +42,9 @@ impl ProbedFleet {
 
     /// `acknowledged` is the published revision, if every proxy has it.
     pub(crate) fn release(&mut self, acknowledged: Option<Revision>, now: Mono) {
-        let is_due = |waiting: &mut Waiting| acknowledged == Some(waiting.fleet.revision) || now >= waiting.until;
+        // Every cell probes every edge, but knows only its own proxies.
+        let has_arrived = |fleet: &Fleet| fleet.local_cell.is_none() && acknowledged == Some(fleet.revision);
+        let is_due = |waiting: &mut Waiting| has_arrived(&waiting.fleet) || now >= waiting.until;
         if let Some(waiting) = self.waiting.take_if(is_due) {
             self.probers.send_replace(Some(waiting.fleet));
         }
