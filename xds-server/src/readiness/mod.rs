@@ -62,8 +62,7 @@ pub(crate) trait EvidenceSource: Send + Sync {
 /// Adds what drills have shown. A failed one is stored, so it outlasts the errors that any server remembers.
 fn add_drills(loss: &mut LossReadiness, source: &dyn EvidenceSource) {
     loss.last_drilled_ms = source.last_drilled(&loss.location);
-    if let Some(failure) = source.failed_drill(&loss.location) {
-        let reason = format!("{failure}; fix the cause, and complete that drill again");
+    if let Some(reason) = source.failed_drill(&loss.location) {
         loss.items.push(ReadinessItem::unverified(ItemKind::Receivers, format!("drill of {}", loss.location), reason));
         loss.items.sort_by_key(|item| item.kind);
         loss.protection = Protection::of(&loss.items);
