@@ -83,9 +83,10 @@ impl Drills {
     pub(crate) fn failure(&self, location: &str) -> Option<String> {
         let histories = lock(&self.histories);
         let mut overlapping = histories.iter().filter(|(drilled, _)| overlap(drilled, location));
-        let (drilled, failure) =
-            overlapping.find_map(|(drilled, history)| Some((drilled, history.failure.as_ref()?)))?;
-        Some(format!("{failure}; fix the cause, and complete another drill of {drilled}"))
+        overlapping.find_map(|(drilled, history)| {
+            let failure = history.failure.as_ref()?;
+            Some(format!("{failure}; fix the cause, and complete another drill of {drilled}"))
+        })
     }
 
     /// The stored reports, newest first.
