@@ -3,10 +3,10 @@
 //! A single task owns the state. While all servers are unreachable, the edge keeps its current configuration.
 
 use crate::listen::{BoundSocket, Listeners};
-use crate::lkg::StateWriter;
 use crate::preflight::{self, Rejections};
 use crate::shared::Shared;
 use crate::state::State;
+use crate::state_writer::StateWriter;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

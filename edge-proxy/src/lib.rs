@@ -37,6 +37,7 @@ mod requests;
 mod retry;
 mod shared;
 mod state;
+mod state_writer;
 mod tcp;
 #[cfg(test)]
 mod tests;
@@ -48,11 +49,11 @@ pub use cli::Args;
 
 use anyhow::Context;
 use listen::Listeners;
-use lkg::StateWriter;
 use metrics::Metrics;
 use report_metadata::ReportsWithMetadata;
 use shared::{Shared, TICK_MS};
 use state::State;
+use state_writer::{StateFile, StateWriter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -89,7 +90,7 @@ impl Edge {
         // An edge must be able to start from its saved state even if its certificate files are invalid.
         let identity = Identity::open_or_wait(&args.tls, ComponentRole::Edge, Some(&args.group))?;
         let metrics = Arc::new(Metrics::new().context("metrics")?);
-        let shared = Arc::new(Shared::new(Arc::clone(&metrics)));
+        let shared = Arc::new(Shared::new(metrics));
         shared.stall.tick(shared.now_ms());
         let listeners = Arc::new(Listeners::new(Arc::clone(&shared), overrides, args.reuse_port));
         std::fs::create_dir_all(&args.state_dir)
@@ -98,7 +99,9 @@ impl Edge {
             reject_saved_state(&args.state_dir, &error.to_string());
             State::default()
         });
-        let writer = StateWriter::start(args.state_dir.clone(), metrics).context("cannot start the state writer")?;
+        let content = state.is_complete().then(|| state.save(&args.group, "", None));
+        let file = StateFile { directory: args.state_dir.clone(), content };
+        let writer = StateWriter::start(file, Arc::clone(&shared)).context("cannot start the state writer")?;
         let metrics_socket = match args.metrics {
             Some(at) => Some((at, admin_socket(at).await.with_context(|| format!("--metrics {at}"))?)),
             None => None,

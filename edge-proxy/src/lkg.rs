@@ -3,17 +3,12 @@
 //! The file holds a magic line, the body's SHA-256 in hex, and the body. It is written to a temporary name, synced and
 //! renamed. A file with a wrong hash, format, client group or content is moved aside for inspection, and the edge
 //! starts empty.
-//!
-//! The state is saved in the background, with a pause between writes of about a second per 4 MiB, and at most 5 s.
 
-use crate::metrics::Metrics;
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use prost::Message;
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 use tidegate_process::file::{Mode, replace_file};
 
@@ -21,10 +16,6 @@ const MAGIC: &[u8] = b"tidegate-edge-state/1\n";
 const FILE: &str = "last-known-good";
 /// Length of a SHA-256 in hex.
 const HASH_LENGTH: usize = 64;
-/// The writer pauses for a millisecond for every so many bytes of resources that it wrote. A large update arrives in
-/// several responses, and writing the whole state after each would take processor time from applying the next.
-const BYTES_PER_PAUSE_MS: usize = 4_096;
-const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// One resource as it was sent.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -123,78 +114,19 @@ pub(crate) fn store(directory: &Path, state: &SavedState) -> std::io::Result<()>
     replace_file(&directory.join(FILE), encode(state), Mode::DEFAULT)
 }
 
-#[derive(Debug, Default)]
-struct PendingWrite {
-    next: Option<SavedState>,
-    closed: bool,
-}
-
-/// Writes states on a dedicated thread. Of those that arrive during a write or the pause after it, only the newest is
-/// written.
-#[derive(Debug)]
-pub(crate) struct StateWriter {
-    pending: Arc<(Mutex<PendingWrite>, Condvar)>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl StateWriter {
-    pub(crate) fn start(directory: PathBuf, metrics: Arc<Metrics>) -> std::io::Result<Self> {
-        fs::create_dir_all(&directory)?;
-        let pending: Arc<(Mutex<PendingWrite>, Condvar)> = Arc::default();
-        let for_thread = Arc::clone(&pending);
-        let work = move || {
-            while let Some(state) = next(&for_thread) {
-                match store(&directory, &state) {
-                    Ok(()) => metrics.lkg_written.set(i64::try_from(state.wall_ms / 1000).unwrap_or(i64::MAX)),
-                    Err(error) => {
-                        metrics.lkg_errors.inc();
-                        tracing::error!(%error, directory = %directory.display(), "failed to write the state to disk");
-                    }
-                }
-                pause(&for_thread, pause_after(&state));
-            }
-        };
-        let thread = std::thread::Builder::new().name("state-writer".into()).spawn(work)?;
-        Ok(Self { pending, thread: Some(thread) })
+/// Ensures that no restart uses the saved state. This needs no free space.
+pub(crate) fn discard(directory: &Path) -> std::io::Result<()> {
+    let path = directory.join(FILE);
+    if !path.try_exists()? {
+        return Ok(());
     }
-
-    pub(crate) fn write(&self, state: SavedState) {
-        let (pending, condvar) = &*self.pending;
-        pending.lock().unwrap_or_else(PoisonError::into_inner).next = Some(state);
-        condvar.notify_one();
+    if fs::remove_file(&path).is_err() {
+        // A directory that has lost its write permission may still hold a writable file.
+        return File::create(path)?.sync_all();
     }
-}
-
-impl Drop for StateWriter {
-    /// Writes any pending state before returning.
-    fn drop(&mut self) {
-        let (pending, condvar) = &*self.pending;
-        pending.lock().unwrap_or_else(PoisonError::into_inner).closed = true;
-        condvar.notify_one();
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
-    }
-}
-
-fn pause_after(state: &SavedState) -> Duration {
-    let bytes: usize = state.resources.iter().map(|resource| resource.value.len()).sum();
-    Duration::from_millis((bytes / BYTES_PER_PAUSE_MS) as u64).min(PAUSE_MAX)
-}
-
-/// Waits for `duration`, or until the writer is closed.
-fn pause(pending: &(Mutex<PendingWrite>, Condvar), duration: Duration) {
-    let (pending, condvar) = pending;
-    let pending = pending.lock().unwrap_or_else(PoisonError::into_inner);
-    drop(condvar.wait_timeout_while(pending, duration, |pending| !pending.closed));
-}
-
-/// Waits for the next state to write. Returns `None` once the writer is closed and nothing is pending.
-fn next(pending: &(Mutex<PendingWrite>, Condvar)) -> Option<SavedState> {
-    let (pending, condvar) = pending;
-    let pending = pending.lock().unwrap_or_else(PoisonError::into_inner);
-    let woken = condvar.wait_while(pending, |pending| pending.next.is_none() && !pending.closed);
-    woken.unwrap_or_else(PoisonError::into_inner).next.take()
+    // Even if this fails, only a power cut could bring the file back.
+    let _ = File::open(directory).and_then(|directory| directory.sync_all());
+    Ok(())
 }
 
 #[cfg(test)]
@@ -248,26 +180,5 @@ mod tests {
         let aside = set_aside(directory.path()).unwrap();
         assert!(aside.exists());
         assert!(load(directory.path(), "edge-us").unwrap().is_none());
-    }
-
-    #[test]
-    fn pause_grows_with_the_state_up_to_a_limit() {
-        assert_eq!(pause_after(&state()), Duration::ZERO);
-        let mebibyte = SavedResource { value: vec![0_u8; 1 << 20].into(), ..SavedResource::default() };
-        let of_size = |count: usize| SavedState { resources: vec![mebibyte.clone(); count], ..state() };
-        assert_eq!(pause_after(&of_size(4)), Duration::from_millis(1_024));
-        assert_eq!(pause_after(&of_size(64)), PAUSE_MAX);
-    }
-
-    #[test]
-    fn writer_flushes_pending_state_on_drop() {
-        let directory = tempfile::tempdir().unwrap();
-        let writer = StateWriter::start(directory.path().join("new"), Arc::new(Metrics::new().unwrap())).unwrap();
-        for generation in 0..50 {
-            writer.write(SavedState { generation: Some(generation), ..state() });
-        }
-        drop(writer);
-        let found = load(&directory.path().join("new"), "edge-de").unwrap().unwrap();
-        assert_eq!(found.generation, Some(49));
     }
 }

@@ -1,12 +1,12 @@
-//! Adds to each load report what its counts cannot express: the requests as clients saw them, and when the listeners'
-//! certificates expire. Only this host can read those files.
+//! Adds to each load report what its counts cannot express: the requests as clients saw them, when the listeners'
+//! certificates expire, and whether the state can be saved. Only this host sees those files.
 
 use crate::listen::Listeners;
 use crate::shared::Shared;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
-use tidegate_proto::load::CERTIFICATE_ENDS;
+use tidegate_proto::load::{CERTIFICATE_ENDS, SAVE_ERROR};
 use tidegate_proto::requests;
 use tidegate_xds::client::{ClusterTotals, LoadSource};
 
@@ -25,6 +25,9 @@ impl LoadSource for ReportsWithMetadata {
         let mut metadata = BTreeMap::new();
         if let Some(ends) = self.listeners.certificate_expiry() {
             metadata.insert(CERTIFICATE_ENDS.to_owned(), ends.to_string());
+        }
+        if let Some(error) = self.shared.origin().save_error {
+            metadata.insert(SAVE_ERROR.to_owned(), error);
         }
         let metrics = &self.shared.metrics;
         let rows = metrics.client_requests.take(metrics.loads.take_finished(), Instant::now());

@@ -42,6 +42,8 @@ pub(crate) struct StateOrigin {
     pub(crate) last_refusal: Option<String>,
     /// Bind errors of listeners that are not listening.
     pub(crate) unbound: Vec<String>,
+    /// Why the latest write of the state to disk failed.
+    pub(crate) save_error: Option<String>,
     pub(crate) ready: bool,
 }
 

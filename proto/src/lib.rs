@@ -188,4 +188,6 @@ pub mod load {
     pub const ISOLATED_ERRORS: &str = "tidegate.isolated_errors";
     /// The earliest expiry of the listeners' certificates, in Unix seconds, as text.
     pub const CERTIFICATE_ENDS: &str = "tidegate.certificate_ends";
+    /// Why a proxy cannot save its state. It is absent while the proxy can.
+    pub const SAVE_ERROR: &str = "tidegate.save_error";
 }

@@ -1,11 +1,11 @@
 //! With the store's disk full, the server keeps running and rejects operator requests, but an outage still moves
-//! traffic.
+//! traffic. With a proxy's disk full, a narrowing still holds after its restart.
 
 use crate::refusals::refused;
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::time::Duration;
-use tidegate_e2e::testbed::TIMEOUT;
+use tidegate_e2e::testbed::{TIMEOUT, admin_page, shop_request};
 use tidegate_e2e::{Backend, Testbed, until, until_every};
 use tidegate_harness::disk::SmallDisk;
 
@@ -73,4 +73,40 @@ async fn full_disk_rejects_intents_but_still_records_an_outage() -> Result<()> {
     testbed.tidegate(&["drain", "one", "--reason", "there is room"])?;
     ensure!(testbed.status().await?.drains.len() == 1);
     testbed.verify_records()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proxy_with_a_full_disk_is_named_and_its_restart_does_not_undo_a_narrowing() -> Result<()> {
+    let mut testbed = Testbed::start().await?;
+    let state_dir = testbed.file("state-edge-1");
+    let Some(disk) = SmallDisk::mount(&state_dir, 1)? else { return Ok(()) };
+    let mut edge = testbed.edge().await?;
+    let saved = state_dir.join("last-known-good");
+    until("the proxy has saved its state", TIMEOUT, || async { Ok(fs::metadata(&saved).map(drop)?) }).await?;
+    // The second name keeps the old file's space in use, so the narrowed state cannot be saved either.
+    fs::hard_link(&saved, state_dir.join("copy"))?;
+    disk.fill("others", u64::MAX)?;
+
+    let service = testbed.file("fleet/service.yaml");
+    let narrowed = fs::read_to_string(&service)?.replace("permitted: [DE, NL]", "permitted: [DE]");
+    fs::write(&service, narrowed.replace("providerShareMax: 60 %", "providerShareMax: 100 %"))?;
+    testbed.tidegate(&["config", "reload", "--reason", "an audit", "--accept-gap", "--yes-remove"])?;
+    testbed.await_acks(1).await?;
+    let names_proxy = |alarm: &String| alarm.contains("proxy edge-1 cannot write") && alarm.contains("No space left");
+    testbed.await_status("an alarm names the proxy", |status| status.alarms.iter().any(names_proxy)).await?;
+
+    testbed.stop_server().await?;
+    edge.process.stop(TIMEOUT).await;
+    edge.restart()?;
+    until("the proxy has started", TIMEOUT, || admin_page(edge.admin, "/metrics")).await?;
+    for _ in 0..20 {
+        let Ok(response) = shop_request(edge.listener)?.send().await else { continue };
+        let body = response.text().await?;
+        ensure!(!body.contains("two/b"), "a request was served in the Netherlands: {body}");
+    }
+
+    disk.free("others")?;
+    testbed.restart_server()?;
+    until("the proxy has saved its state again", TIMEOUT, || async { Ok(fs::metadata(&saved).map(drop)?) }).await?;
+    testbed.await_status("the alarm ends", |status| !status.alarms.iter().any(names_proxy)).await
 }

@@ -304,6 +304,10 @@ impl App {
         let mut all = tidegate_conditions::controller::conditions(model, now);
         all.extend(self.unresolved.load().iter().map(|why| Condition::failed(Kind::HostsUnresolved, why)));
         all.extend(self.misplaced.load().iter().map(|why| Condition::failed(Kind::AddressRefused, why)));
+        for proxy in self.peers.save_errors() {
+            let evidence = format!("proxy {} cannot write to its --state-dir, and {}", proxy.node, proxy.error);
+            all.push(Condition::failed(Kind::ProxyStateNotSaved, evidence));
+        }
         all.extend(crate::faults::conditions(model));
         all.extend(crate::entries::conditions(model));
         all.extend(self.global_health.problem());

@@ -17,14 +17,17 @@ use tidegate_controller::{
 use tidegate_detector::gossip::task::{self, Clock, GossipOptions, RunningGossip, Snapshot};
 use tidegate_detector::gossip::{GossipAddress, GossipOutput, KeyFile, Keyring, Role, Signing};
 use tidegate_domain::{Millis, Name};
-use tidegate_proto::load::{CERTIFICATE_ENDS, FAILING_ENDPOINTS, ISOLATED_ERRORS, RESPONSE_MS};
-use tidegate_proto::v1::PeerCertificate;
+use tidegate_proto::load::{CERTIFICATE_ENDS, FAILING_ENDPOINTS, ISOLATED_ERRORS, RESPONSE_MS, SAVE_ERROR};
+use tidegate_proto::v1::{PeerCertificate, PeerSaveError};
 use tidegate_store::Store;
 use tidegate_translate::names::EndpointAddressIndex;
 use tidegate_translate::request_stats::STATS_CLUSTER;
 use tidegate_xds::server::lrs::{ClusterLoad, LoadObserver, LocalityLoad, MetricLoad};
 use tidegate_xds::server::{Event, NodeInfo};
 use tokio::sync::{mpsc, watch};
+
+/// The most characters of a proxy's own error message that an alarm repeats.
+const SAVE_ERROR_CHARS_MAX: usize = 300;
 
 /// Joins the gossip as a non-probing member. Also returns this process's incarnation number.
 pub(crate) async fn join(
@@ -215,10 +218,13 @@ impl LoadObserver for LoadForwarder {
         let ends = metadata.get(CERTIFICATE_ENDS).and_then(|text| text.parse::<u32>().ok());
         let certificate = ends.map(|ends| PeerCertificate { node: node.id.clone(), ends: ends.into() });
         self.peers.set_listener_certificate(stream, certificate);
+        let error = metadata.get(SAVE_ERROR).map(|text| text.chars().take(SAVE_ERROR_CHARS_MAX).collect());
+        self.peers.set_save_error(stream, error.map(|error| PeerSaveError { node: node.id.clone(), error }));
     }
 
     fn disconnected(&self, node: &Arc<NodeInfo>, stream: u64) {
         self.peers.set_listener_certificate(stream, None);
+        self.peers.set_save_error(stream, None);
         self.send(LoadEvent::Gone { edge: node.id.clone(), stream });
     }
 }

@@ -35,7 +35,8 @@ use tidegate_identity::{ComponentRole, Identity, expect, is_local_address};
 use tidegate_proto::v1::server_news_client::ServerNewsClient;
 use tidegate_proto::v1::server_news_server::{ServerNews, ServerNewsServer};
 use tidegate_proto::v1::{
-    PeerCertificate, PeerDnsServer, PeerRoute, RequestRow, ServerHealth, ServerRow, UpdatesReply, UpdatesRequest,
+    PeerCertificate, PeerDnsServer, PeerRoute, PeerSaveError, RequestRow, ServerHealth, ServerRow, UpdatesReply,
+    UpdatesRequest,
 };
 use tidegate_readiness::control_plane::Server;
 use tidegate_store::{Condition, Op, Store, StoreError, Txn};
@@ -237,6 +238,23 @@ impl Peers {
     pub fn listener_certificates(&self) -> Vec<PeerCertificate> {
         let mut all = lock(&self.updates).log.earliest_certificates();
         all.extend(lock(&self.others).listener_certificates((self.clock)().mono));
+        all
+    }
+
+    /// Sets or clears the reason for which the proxy of a load report stream cannot save its state.
+    pub fn set_save_error(&self, stream: u64, error: Option<PeerSaveError>) {
+        let mut updates = lock(&self.updates);
+        match error {
+            Some(error) => updates.log.save_errors.insert(stream, error),
+            None => updates.log.save_errors.remove(&stream),
+        };
+    }
+
+    /// The proxies that cannot save their state, at this and all reachable servers.
+    #[must_use]
+    pub fn save_errors(&self) -> Vec<PeerSaveError> {
+        let mut all: Vec<PeerSaveError> = lock(&self.updates).log.save_errors.values().cloned().collect();
+        all.extend(lock(&self.others).save_errors((self.clock)().mono));
         all
     }
 

@@ -9,7 +9,8 @@ use tidegate_api::ServerLine;
 use tidegate_controller::{Input, Now};
 use tidegate_domain::{Millis, Mono, Wall};
 use tidegate_proto::v1::{
-    PeerCertificate, PeerDnsServer, PeerEdge, PeerRoute, ServerHealth, ServerRow, UpdatesReply, UpdatesRequest,
+    PeerCertificate, PeerDnsServer, PeerEdge, PeerRoute, PeerSaveError, ServerHealth, ServerRow, UpdatesReply,
+    UpdatesRequest,
 };
 use tidegate_readiness::control_plane::{ComponentHealth, Server};
 use tidegate_xds::TypeUrl;
@@ -72,6 +73,7 @@ struct PeerState {
     routes: Vec<PeerRoute>,
     dns_servers: Vec<PeerDnsServer>,
     certificates: Vec<PeerCertificate>,
+    save_errors: Vec<PeerSaveError>,
     /// When it last served the same generation as this server.
     in_sync_at: Mono,
     clock_offset: Option<ClockOffset>,
@@ -227,6 +229,7 @@ impl PeerTable {
         other.routes = response.routes;
         other.dns_servers = response.dns_servers;
         other.certificates = response.certificates;
+        other.save_errors = response.save_errors;
         let recovered = !std::mem::take(&mut other.why_not).is_empty();
         Ok(PeerUpdate { inputs, more: response.more, recovered })
     }
@@ -272,6 +275,11 @@ impl PeerTable {
     /// The listeners' certificates that the proxies of reachable servers report.
     pub(crate) fn listener_certificates(&self, now: Mono) -> Vec<PeerCertificate> {
         self.reachable(now).flat_map(|(_, peer)| peer.certificates.iter().cloned()).collect()
+    }
+
+    /// The proxies of reachable servers that cannot save their state.
+    pub(crate) fn save_errors(&self, now: Mono) -> Vec<PeerSaveError> {
+        self.reachable(now).flat_map(|(_, peer)| peer.save_errors.iter().cloned()).collect()
     }
 
     /// The edge count of each live server; `None` if any is unreachable or serves a generation other than `generation`.

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_controller::{LoadEvent, Now};
 use tidegate_domain::{Millis, Mono, Revision};
 use tidegate_proto::v1::{
-    PeerCertificate, PeerDnsServer, PeerEdge, PeerRequests, PeerRoute, RequestRow, UpdatesReply, UpdatesRequest,
+    PeerCertificate, PeerDnsServer, PeerEdge, PeerRequests, PeerRoute, PeerSaveError, RequestRow, UpdatesReply,
+    UpdatesRequest,
 };
 use tidegate_xds::server::NodeStatus;
 
@@ -16,6 +17,8 @@ use tidegate_xds::server::NodeStatus;
 const RETENTION: Millis = Millis(12_000);
 /// Maximum number of entries. The oldest are dropped first.
 const ENTRIES_MAX: usize = 65_536;
+/// Maximum number of proxies that a response names for not saving their state.
+const SAVE_ERRORS_MAX: usize = 100;
 /// Maximum number of certificates in a response. Those that expire later are left out.
 const CERTIFICATES_MAX: usize = 64;
 /// Approximate limit on load report bytes per response. The rest follows in the next.
@@ -59,6 +62,8 @@ pub(crate) struct UpdateLog {
     pub(crate) dns_servers: Vec<PeerDnsServer>,
     /// The expiry that each load report stream has last reported, by its number.
     pub(crate) certificates: BTreeMap<u64, PeerCertificate>,
+    /// The same for the proxies that cannot save their state.
+    pub(crate) save_errors: BTreeMap<u64, PeerSaveError>,
 }
 
 impl UpdateLog {
@@ -143,6 +148,7 @@ impl UpdateLog {
             routes: self.routes.clone(),
             dns_servers: self.dns_servers.clone(),
             certificates: self.earliest_certificates(),
+            save_errors: self.save_errors.values().take(SAVE_ERRORS_MAX).cloned().collect(),
             ..UpdatesReply::default()
         };
         let first = self.entries.partition_point(|entry| entry.number <= after);

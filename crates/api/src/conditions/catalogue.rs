@@ -388,6 +388,10 @@ catalogue! {
         .page("TidegateNack")
         .by_prometheus()
         .alarm(),
+    ProxyStateNotSaved => entry("A proxy cannot save its state", "control-plane-dead")
+        .ticket("TidegateEdgeStateNotKept")
+        .by_prometheus()
+        .alarm(),
     PlanWithheld => entry("A proxy or DNS server runs while the fleet only observes", "control-plane-dead")
         .ticket("TidegatePlanWithheld")
         .alarm()
