@@ -18,7 +18,7 @@ use tidegate_process::terminal::escape;
 pub struct Fault {
     /// The part of the configuration that is at fault. It is compared across revisions, so it names nothing that a
     /// narrowing changes.
-    pub(crate) subject: String,
+    pub subject: String,
     /// The problem.
     pub what: String,
     /// The fix.

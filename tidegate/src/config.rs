@@ -154,7 +154,7 @@ async fn check(
     list_sample: bool,
 ) -> Result<u8, Failure> {
     let mut dir_with_errors = dir;
-    let mut loaded = load_for_proxies(dir).and_then(refuse_faults).and_then(check_signals);
+    let mut loaded = load_for_proxies(dir).map(with_translation_fault).and_then(refuse_faults).and_then(check_signals);
     if let (Ok(Loaded { fleet, .. }), Some(databases)) = (&loaded, databases)
         && let Err(diagnostics) = check_databases(databases, fleet)
     {
@@ -226,6 +226,20 @@ fn check_signals_file(out: Output, file: &Path) -> Result<u8, Failure> {
         print_marked("warning", &warnings);
         out!("{} {} is valid; no key was read and no provider was contacted", state("ok"), file.display());
     })
+}
+
+fn with_translation_fault(mut loaded: Loaded) -> Loaded {
+    if let Err(error) = tidegate_translate::try_translation(&loaded.fleet) {
+        loaded.faults.push(Diagnostic {
+            file: String::new(),
+            line: None,
+            key: String::new(),
+            what: error.to_string(),
+            hint: error.hint().to_owned(),
+            severity: Severity::Error,
+        });
+    }
+    loaded
 }
 
 /// A stored revision keeps serving despite its faults, so the errors must not hide which edges its policy closes.

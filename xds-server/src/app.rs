@@ -21,6 +21,7 @@ use crate::opa::{Opa, OpaDependencies};
 use crate::ownership::Claimant;
 use crate::preflight::Preflight;
 use crate::problems::CurrentProblems;
+use crate::publication::Publication;
 use crate::readiness::{self, Assessor, EvidenceSource};
 use crate::restarts::ProxyRestarts;
 use crate::retention::{Retention, RetentionGauges, RetentionTask};
@@ -99,6 +100,7 @@ pub(crate) struct App {
     /// The requests of clients, now and over time.
     pub(crate) impact: Arc<ImpactTracker>,
     pub(crate) metrics: Metrics,
+    pub(crate) publication: Publication,
     /// Messages about locations that have no address.
     pub(crate) unresolved: ArcSwap<Vec<String>>,
     /// Alarms for endpoint addresses that are refused because they may be in another country.
@@ -227,6 +229,7 @@ impl App {
             events: Events::default(),
             service_history: Arc::default(),
             impact: Arc::new(ImpactTracker::new(clock::now())),
+            publication: Publication::default(),
             unresolved: ArcSwap::default(),
             misplaced: ArcSwap::default(),
             addresses: Arc::default(),
@@ -302,6 +305,7 @@ impl App {
     pub(crate) fn conditions(&self, model: &Model) -> Vec<Condition> {
         let now = clock::now();
         let mut all = tidegate_conditions::controller::conditions(model, now);
+        all.extend(self.publication.condition());
         all.extend(self.unresolved.load().iter().map(|why| Condition::failed(Kind::HostsUnresolved, why)));
         all.extend(self.misplaced.load().iter().map(|why| Condition::failed(Kind::AddressRefused, why)));
         for proxy in self.peers.save_errors() {

@@ -7,7 +7,8 @@ use tidegate_api::{ApiError, Code};
 use tidegate_config::{BUNDLE_PREFIX, Fault, Narrowing, compare, faults, policy_warnings};
 use tidegate_controller::policy::lifted_denials;
 use tidegate_controller::{Candidate, Model};
-use tidegate_domain::RestoreLimits;
+use tidegate_domain::{Fleet, RestoreLimits};
+use tidegate_translate::try_translation;
 
 fn active_faults(model: &Model) -> Vec<Fault> {
     let mut found = faults(&model.whole_fleet, &model.mask);
@@ -18,6 +19,12 @@ fn active_faults(model: &Model) -> Vec<Fault> {
         }
     }
     found
+}
+
+/// The fault of a fleet that proxies should not be given. It translates the fleet, so it blocks.
+pub(crate) fn translation_fault(fleet: &Fleet) -> Option<Fault> {
+    let error = try_translation(fleet).err()?;
+    Some(Fault { subject: "the translation".to_owned(), what: error.to_string(), hint: error.hint().to_owned() })
 }
 
 /// One problem for each fault of the active configuration.
@@ -39,7 +46,10 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
 /// `is_restored` means a rollback to a stored revision, which keeps its faults because it may be ending an outage.
 pub(crate) fn admit(model: &Model, new: &Candidate, is_restored: bool) -> Result<Vec<String>, Box<ApiError>> {
     let mask = new.bundle.mask(&new.fleet, None).mask;
-    let found = faults(&new.fleet, &mask);
+    let mut found = faults(&new.fleet, &mask);
+    // A change of only the policy adds no route, and must not wait for a trial.
+    let untranslatable = if new.fleet.revision == model.fleet.revision { None } else { translation_fault(&new.fleet) };
+    found.extend(untranslatable.clone());
     let mut notes: Vec<String> = policy_warnings(&new.fleet, &mask).iter().map(ToString::to_string).collect();
     if found.is_empty() {
         return Ok(notes);
@@ -52,14 +62,23 @@ pub(crate) fn admit(model: &Model, new: &Candidate, is_restored: bool) -> Result
     // An OPA bundle replaces only the policy, and its publisher cannot repair the rest.
     let has_bundle = new.bundle.files().iter().any(|(path, _)| path.starts_with(BUNDLE_PREFIX));
     let is_only_bundle = has_bundle && mask.bundle != model.mask.bundle && new.fleet.revision == model.fleet.revision;
-    let tolerated = if narrows || is_only_bundle { active_faults(model) } else { Vec::new() };
+    let mut tolerated = Vec::new();
+    if narrows || is_only_bundle {
+        tolerated = active_faults(model);
+        if untranslatable.is_some() {
+            tolerated.extend(translation_fault(&model.whole_fleet));
+        }
+    }
     let refused: Vec<&Fault> = found.iter().filter(|fault| !is_restored && !fault.is_among(&tolerated)).collect();
     if refused.is_empty() {
         notes.extend(found.iter().map(|fault| format!("still to fix: {fault}")));
         return Ok(notes);
     }
     let what = format!("{}; nothing was changed", counted(refused.len(), "error"));
-    let details = refused.iter().map(|fault| format!("error: {fault}")).collect();
+    let mut details: Vec<String> = refused.iter().map(|fault| format!("error: {fault}")).collect();
+    if narrows {
+        details.push("its narrowing of residency is NOT in force; to narrow now, apply only that".to_owned());
+    }
     let next = "fix them and apply the files again; `tidegate config check DIR` shows the lines of most";
     Err(Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(details)))
 }

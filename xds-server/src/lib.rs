@@ -45,6 +45,7 @@ mod preflight;
 mod probed_fleet;
 mod prober_reports;
 mod problems;
+mod publication;
 mod readiness;
 mod restarts;
 mod retention;

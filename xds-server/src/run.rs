@@ -12,6 +12,7 @@ use crate::observations::LoadForwarder;
 use crate::preflight::PreflightService;
 use crate::probed_fleet::ProbedFleet;
 use crate::prober_reports::ReportService;
+use crate::publication::PublicationOutcome;
 use crate::runtime::{clock, progress_interval};
 use crate::stale_files::NarrowingRecorder;
 use crate::sweeps::SweepService;
@@ -644,6 +645,7 @@ impl Loop {
         if self.current.take().is_some() {
             self.groups.clear();
             self.app.dns.withdraw();
+            self.app.publication.record(PublicationOutcome::Published);
         }
     }
 
@@ -673,6 +675,7 @@ impl Loop {
         match published {
             Err(error) => {
                 self.app.metrics.publish_failures.inc();
+                self.app.publication.record(PublicationOutcome::Failed { cause: error.to_string() });
                 tracing::error!(
                     decision,
                     generation,
@@ -688,6 +691,10 @@ impl Loop {
                 }
                 self.logged = current;
                 self.canary_error = canary_error;
+                self.app.publication.record(match self.publisher.oversized() {
+                    Some(resource) => PublicationOutcome::Oversized { resource: resource.to_owned() },
+                    None => PublicationOutcome::Published,
+                });
                 self.app.databases.routes.published(&self.app.engine);
             }
         }

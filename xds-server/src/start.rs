@@ -207,13 +207,17 @@ pub(crate) fn initial_candidate(
     };
     let Some(documents) = committed else {
         let unusable = || format!("the configuration in {} cannot be used", dir.display());
-        return from_dir.and_then(refuse_open_listeners).and_then(to_candidate).with_context(unusable);
+        let admitted = from_dir.and_then(refuse_open_listeners).and_then(refuse_untranslatable);
+        return admitted.and_then(to_candidate).with_context(unusable);
     };
     let texts = documents.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned())).collect();
     let loaded = tidegate_config::load_documents(texts).map_err(|errors| anyhow::anyhow!("{errors}"));
     let active = match loaded.and_then(to_candidate) {
         Ok(active) => active,
-        Err(why) => return fallback_candidate(dir, from_dir.and_then(to_candidate), named, &why),
+        Err(why) => {
+            let from_dir = from_dir.and_then(refuse_untranslatable).and_then(to_candidate);
+            return fallback_candidate(dir, from_dir, named, &why);
+        }
     };
     if let Some(differs) = differs(dir, from_dir, &active.fleet, &active.bundle) {
         let remedy = "the committed configuration stays active until you run `tidegate config reload --reason ...`";
@@ -225,6 +229,13 @@ pub(crate) fn initial_candidate(
 /// An empty store has no revision from which a listener could inherit its trust in every client.
 fn refuse_open_listeners(loaded: Loaded) -> Result<Loaded> {
     if let Some(fault) = tidegate_config::open_listeners(&loaded.fleet).first() {
+        bail!("{fault}");
+    }
+    Ok(loaded)
+}
+
+fn refuse_untranslatable(loaded: Loaded) -> Result<Loaded> {
+    if let Some(fault) = crate::faults::translation_fault(&loaded.fleet) {
         bail!("{fault}");
     }
     Ok(loaded)

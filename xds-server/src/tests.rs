@@ -100,9 +100,14 @@ impl TestServer {
 
     /// Creates a server that accepts Anna's token and those in `more`.
     fn with_tokens(more: &str) -> Result<Self> {
+        Self::running(example()?, more)
+    }
+
+    /// Creates a server on which `active` is committed, whatever its faults.
+    fn running(active: tidegate_config::Loaded, more: &str) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let mut server = Self::on(start::open(&dir.path().join("store"))?, Arc::new(dir), more)?;
-        let candidate = start::candidate(example()?, &server.app.metrics.widenings_refused);
+        let candidate = start::candidate(active, &server.app.metrics.widenings_refused);
         let loaded = persist::load(&*server.app.store, candidate.map_err(|e| anyhow::anyhow!("{e:?}"))?, "0.0.0")?;
         server.process(Input::Loaded(Box::new(loaded)))?;
         Ok(server)

@@ -49,6 +49,7 @@ mod tests;
 mod tls;
 mod token_discovery;
 mod tokens;
+mod trial;
 mod values;
 
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
@@ -69,6 +70,7 @@ pub use listener_drains::{ListenerDrain, listener_drains};
 pub use routes::Refusal;
 pub use snapshot::{CanaryPlan, PlanPublishError, Publisher};
 pub use tokens::TokenKeys;
+pub use trial::{RESOURCE_BYTES_MAX, TrialError, try_translation};
 
 /// All resources for the edges of one client group. Each list is sorted by name.
 #[derive(Debug, Clone, PartialEq)]

@@ -16,7 +16,10 @@
 //! - Headers that proxies manage, such as `host`, cannot be matched or edited, and no route may rewrite a request into
 //!   another class.
 
+mod size;
 mod tokens;
+
+pub(crate) use size::exceeds;
 
 use crate::backend_checks::{BackendChecks, CheckRoute};
 use crate::backends::Backends;
@@ -310,6 +313,14 @@ impl Reply {
     }
 }
 
+/// A virtual host without its routes.
+struct HostPlan {
+    name: String,
+    domains: Vec<String>,
+    /// The class that its domain selects.
+    class: Option<ClassIx>,
+}
+
 /// Builds one service's routes.
 struct Builder<'a> {
     fleet: &'a Fleet,
@@ -332,26 +343,11 @@ impl Builder<'_> {
     /// One virtual host for the domains that select no class, and one for each that does.
     fn virtual_hosts(&self) -> Vec<VirtualHost> {
         let service = self.service();
-        let by_host = class_hosts(self.fleet, self.service());
-        let host = |name: String, domains: Vec<String>, class: Option<ClassIx>| {
+        let build = |HostPlan { name, domains, class }| {
             let malformed = matchers::malformed_hosts(&domains, self.listener_domains).into_iter();
             let mut routes: Vec<Route> =
                 malformed.map(|matcher| self.malformed(&vec![matcher].into(), "host", "malformed")).collect();
-            let fixed: Vec<ClassIx> = self.frontend.class.into_iter().chain(class).collect();
-            let may_set_class = self.trusted || self.frontend.settings.clients_set_class;
-            for (conditions, selected) in selection::rules(self.fleet, self.service, &fixed, may_set_class) {
-                match selected {
-                    Selected::Class(class) => routes.extend(self.class_routes(class, &conditions, "")),
-                    Selected::Unmatched(class) => routes.extend(self.class_routes(class, &conditions, "unmatched:")),
-                    Selected::NoClass => routes.push(self.no_class(&conditions)),
-                    Selected::AmbiguousPath => routes.push(self.malformed(&conditions, "path", "ambiguous")),
-                    Selected::RemovedSelector => routes.push(self.lost_selector(&conditions, REMOVED_SELECTOR)),
-                    Selected::InvalidToken => routes.push(self.invalid_token(&conditions)),
-                    Selected::ForbiddenOrigin => routes.push(self.forbidden_origin(&conditions)),
-                    Selected::Provisional => routes.extend(self.provisional_routes(&conditions)),
-                    Selected::UnverifiedToken => routes.push(self.lost_selector(&conditions, UNVERIFIED_TOKEN)),
-                }
-            }
+            routes.extend(self.selecting_routes(class));
             let routes = tokens::adapt(service, routes);
             let typed_per_filter_config = filters::token_requirement(service).into_iter().collect();
             let routes = secure_cookies::apply(routes, self.frontend, self.trusted);
@@ -359,16 +355,45 @@ impl Builder<'_> {
             cors::add_policies(&mut host, service);
             host
         };
+        self.host_plans().into_iter().map(build).collect()
+    }
+
+    fn host_plans(&self) -> Vec<HostPlan> {
+        let service = self.service();
+        let by_host = class_hosts(self.fleet, service);
         let mut hosts = Vec::new();
         let general_domains: Vec<String> =
             domains(self.frontend, service).into_iter().filter(|domain| !by_host.contains_key(domain)).collect();
         if !general_domains.is_empty() {
-            hosts.push(host(service.name.to_string(), general_domains, None));
+            hosts.push(HostPlan { name: service.name.to_string(), domains: general_domains, class: None });
         }
         for (domain, class) in by_host {
-            hosts.push(host(format!("{}@{domain}", service.name), vec![domain], Some(class)));
+            let name = format!("{}@{domain}", service.name);
+            hosts.push(HostPlan { name, domains: vec![domain], class: Some(class) });
         }
         hosts
+    }
+
+    /// The routes of a virtual host, which may select `host_class` by itself. They are built one rule at a time.
+    fn selecting_routes(&self, host_class: Option<ClassIx>) -> impl Iterator<Item = Route> {
+        let fixed: Vec<ClassIx> = self.frontend.class.into_iter().chain(host_class).collect();
+        let may_set_class = self.trusted || self.frontend.settings.clients_set_class;
+        let rules = selection::rules(self.fleet, self.service, &fixed, may_set_class);
+        rules.into_iter().flat_map(|(conditions, selected)| self.rule_routes(&conditions, selected))
+    }
+
+    fn rule_routes(&self, conditions: &Conditions, selected: Selected) -> Vec<Route> {
+        match selected {
+            Selected::Class(class) => self.class_routes(class, conditions, ""),
+            Selected::Unmatched(class) => self.class_routes(class, conditions, "unmatched:"),
+            Selected::NoClass => vec![self.no_class(conditions)],
+            Selected::AmbiguousPath => vec![self.malformed(conditions, "path", "ambiguous")],
+            Selected::RemovedSelector => vec![self.lost_selector(conditions, REMOVED_SELECTOR)],
+            Selected::InvalidToken => vec![self.invalid_token(conditions)],
+            Selected::ForbiddenOrigin => vec![self.forbidden_origin(conditions)],
+            Selected::Provisional => self.provisional_routes(conditions),
+            Selected::UnverifiedToken => vec![self.lost_selector(conditions, UNVERIFIED_TOKEN)],
+        }
     }
 
     /// All routes for the requests that meet `conditions`, which belong to `class`.

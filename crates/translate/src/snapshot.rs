@@ -19,7 +19,7 @@ use crate::addresses::without_misplaced;
 use crate::connect_timeouts::ConnectTimeouts;
 use crate::databases::{self, DatabaseRoute};
 use crate::subsets::VARIANT_SUFFIX;
-use crate::{DownEndpoints, EncodeError, EncodedGroup, Encoder, ResolvedHosts, TokenKeys};
+use crate::{DownEndpoints, EncodeError, EncodedGroup, Encoder, RESOURCE_BYTES_MAX, ResolvedHosts, TokenKeys};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{Discovered, Fleet, Plan};
@@ -66,6 +66,8 @@ pub struct Publisher {
     partial: BTreeSet<String>,
     /// The content of each variant of the last snapshot.
     sets: BTreeMap<Variant, VariantContent>,
+    /// The name of a resource of the last snapshot that exceeds [`RESOURCE_BYTES_MAX`].
+    oversized: Option<Arc<str>>,
 }
 
 #[derive(Debug, Default)]
@@ -125,6 +127,12 @@ impl Publisher {
         changed
     }
 
+    /// The name of a published resource that is larger than a new configuration may make one.
+    #[must_use]
+    pub fn oversized(&self) -> Option<&str> {
+        self.oversized.as_deref()
+    }
+
     /// Publishes a plan to all groups, and `canary` to its edge. If the canary cannot be published, publishes without
     /// it and returns the reason.
     pub fn publish(
@@ -158,6 +166,7 @@ impl Publisher {
     ) -> Result<(), PlanPublishError> {
         let mut builder = Snapshot::builder();
         let mut earlier = std::mem::take(&mut self.sets);
+        self.oversized = None;
         let (usable, _) = without_misplaced(fleet, resolved);
         for group in self.all.encode(fleet, plan, &usable)? {
             let name = fleet.groups[group.group.at()].name.as_str();
@@ -208,6 +217,9 @@ impl Publisher {
         let mut set = earlier.remove(&variant).unwrap_or_default();
         let mut with_subsets = group.subset_assignments;
         for resource in &resources {
+            if resource.encoded().len() > RESOURCE_BYTES_MAX {
+                self.oversized = Some(Arc::clone(resource.name()));
+            }
             let is_cluster = resource.type_url() == TypeUrl::Cds;
             let replacement = if is_cluster { group.subset_clusters.get(resource.name()) } else { None };
             with_subsets.push(Arc::clone(replacement.unwrap_or(resource)));

@@ -21,6 +21,7 @@ mod live;
 mod requests;
 mod route_options;
 mod token_discovery;
+mod trial;
 
 use crate::{GroupResources, ResolvedHosts, TranslateError, bootstrap, names, translate};
 use envoy_types::pb::envoy::config::core::v3::{HealthStatus, Metadata, address, socket_address};

@@ -137,6 +137,19 @@ fn check_gives_the_detection_times_and_the_sample_of_a_large_fleet() {
 }
 
 #[test]
+fn check_refuses_routes_that_are_too_large_to_publish() {
+    let home = tempfile::tempdir().unwrap();
+    let selector = |n| format!("{{ header: {{ name: x-residency-class, value: {n}-{} }} }}", "x".repeat(200));
+    let class = |n| format!("    - {{ name: c{n}, permitted: [DE, NL], match: {} }}\n", selector(n));
+    let classes = format!("  classes:\n{}", (0..60).map(class).collect::<String>());
+    let route = |n| format!("    - {{ prefix: /{n}/ }}\n");
+    let routes = format!("  routes:\n{}", (0..100).map(route).collect::<String>());
+    let edits = [("service.yaml", "  classes:\n", classes.as_str()), ("service.yaml", "  routes:\n", routes.as_str())];
+    let out = run(&["config", "check", shown(&fleet(home.path(), "large", &edits))]);
+    assert_exit(&out, 1, "the routes of listener `public` take more than the limit of 64 MiB; spread its services");
+}
+
+#[test]
 fn check_counts_a_long_interval_in_the_time_of_the_sweep() {
     let home = tempfile::tempdir().unwrap();
     let endpoint = |i| format!("    - {{ region: aws/us-east-1, host: h{i}.example, port: 10000 }}\n");

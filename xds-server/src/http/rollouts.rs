@@ -10,6 +10,7 @@ use super::{HttpError, JsonResult, Shared, task_failed};
 use crate::app::App;
 use crate::approvals::{Action, Basis, RequestedRollout};
 use crate::preflight::{ChangedTarget, changed_targets};
+use crate::publication::PublicationOutcome;
 use axum::Json;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -260,6 +261,7 @@ pub(super) async fn apply_prepared(
         notes.push(format!("the probers try {}", counted(changed.len(), "new or changed endpoint")));
         changed.clear();
     }
+    let is_dry_run = command.dry_run;
     let mut narrowed_to = None;
     let mut answer = match step {
         NarrowingStep::None => probe_and_submit(app, write, command, &changed, needs_keys).await?,
@@ -267,6 +269,7 @@ pub(super) async fn apply_prepared(
             // A configuration that would be refused as a whole must change nothing, so a dry run of it comes first.
             write.submit(at_once(&command, true)).await?;
             write.submit(at_once(&first, false)).await?;
+            require_published(app)?;
             let narrowed = &first.candidate.fleet;
             let applied = format!("the narrowing of residency is in force as revision {}", narrowed.revision);
             narrowed_to = Some(narrowed.revision);
@@ -298,8 +301,19 @@ pub(super) async fn apply_prepared(
             answer
         }
     };
+    if !is_dry_run {
+        require_published(app)?;
+    }
     answer.messages.extend(notes);
     Ok((answer, narrowed_to))
+}
+
+/// The main loop publishes a change before it replies, so a failure here means that no proxy got the change.
+fn require_published(app: &App) -> Result<(), HttpError> {
+    let PublicationOutcome::Failed { cause } = app.publication.outcome() else { return Ok(()) };
+    let why = format!("the change is stored, but no proxy gets it, because publishing fails: {cause}");
+    let remedy = "`tidegate explain runbook publish-failed` says what to do";
+    Err(ApiError { state_changed: true, ..ApiError::new(Code::Internal, why, remedy) }.into())
 }
 
 /// Applies the narrowing of a change if it can be separated, and stores the rest for a second admin. The answer is
@@ -322,6 +336,9 @@ async fn request_approval(
         match write.submit(at_once(first, false)).await {
             Ok(reply) => basis = Basis::after(&first.candidate, reply.id),
             Err(refusal) => return refusal,
+        }
+        if let Err(failure) = require_published(app) {
+            return failure;
         }
     }
     let narrowed_to = basis.revision.clone();

@@ -2,6 +2,7 @@
 
 use super::TestServer;
 use crate::preflight::PreflightService;
+use crate::publication::PublicationOutcome;
 use anyhow::{Context, Result};
 use axum::http::StatusCode;
 use futures::StreamExt;
@@ -15,19 +16,19 @@ use tidegate_proto::v1::{PreflightReport, PreflightResult, Target, WatchPrefligh
 use tokio::task::JoinSet;
 use tonic::Request;
 
-type Edit = (&'static str, &'static str);
+type Edit<'a> = (&'a str, &'a str);
 
 const WRONG_PATH: Edit = ("path: /healthz", "path: /wrong");
 const NEW_PORT: Edit = ("127.0.34.12, port: 8080", "127.0.34.12, port: 8081");
 const ONLY_DE: Edit = ("permitted: [DE, NL]", "permitted: [DE]");
 const LARGER: Edit = ("capacity: 120 rps", "capacity: 121 rps");
 
-fn documents(edits: &[Edit]) -> Vec<(String, String)> {
+fn documents(edits: &[Edit<'_>]) -> Vec<(String, String)> {
     let edit = |text| edits.iter().fold(text, |text: String, (from, to)| text.replace(from, to));
     tidegate_config::example_payroll().into_iter().map(|(name, text)| (name, edit(text))).collect()
 }
 
-fn revision(edits: &[Edit]) -> Result<Revision> {
+fn revision(edits: &[Edit<'_>]) -> Result<Revision> {
     Ok(tidegate_config::load_documents(documents(edits))?.fleet.revision)
 }
 
@@ -44,8 +45,13 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Result<Self> {
+        Self::running(&[])
+    }
+
+    fn running(edits: &[Edit<'_>]) -> Result<Self> {
         let (admin, line) = new_token("root", Role::Admin, None)?;
-        Ok(Self { server: TestServer::with_tokens(&line)?, admin, probers: JoinSet::new() })
+        let active = tidegate_config::load_documents(documents(edits))?;
+        Ok(Self { server: TestServer::running(active, &line)?, admin, probers: JoinSet::new() })
     }
 
     /// Connects a prober for which exactly the targets that match `fails` fail.
@@ -67,7 +73,7 @@ impl Fixture {
     }
 
     /// Starts a rollout with these flags set. No edge is connected, so a canary cannot start.
-    async fn apply(&mut self, edits: &[Edit], flags: &[&str]) -> Result<(StatusCode, String)> {
+    async fn apply(&mut self, edits: &[Edit<'_>], flags: &[&str]) -> Result<(StatusCode, String)> {
         let documents = documents(edits).into_iter().map(|(name, text)| json!({"name": name, "text": text}));
         let mut body = json!({"documents": documents.collect::<Value>(), "reason": "a test"});
         flags.iter().for_each(|flag| body[flag] = json!(true));
@@ -168,5 +174,76 @@ async fn narrowing_is_refused_for_a_fault_that_the_active_revision_lacks() -> Re
     let (_, text) = fixture.apply(&[ONLY_DE, BY_PATH, LEAK], &["accept_gap", "at_once"]).await?;
     assert!(text.contains("TG-2003") && text.contains("the 302 redirect of `/eu`"), "{text}");
     assert_eq!(fixture.active()?, revision(&[])?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn narrowing_that_cannot_be_published_is_stored_but_fails_under_an_alarm() -> Result<()> {
+    let mut fixture = Fixture::new()?;
+    fixture.server.app.publication.record(PublicationOutcome::Failed { cause: "a bug".to_owned() });
+    let (status, text) = fixture.apply(&[ONLY_DE], &["accept_gap"]).await?;
+    assert!(!status.is_success() && text.contains("no proxy gets it") && text.contains("a bug"), "{text}");
+    assert_eq!(fixture.active()?, revision(&[ONLY_DE])?);
+    let shown: tidegate_api::Status = fixture.server.get("/v1/status").await?;
+    assert!(shown.alarms.iter().any(|alarm| alarm.ends_with("publishing fails: a bug")), "{shown:?}");
+    Ok(())
+}
+
+/// A second service, whose routes take well over 64 MiB, to be put in front of the example's.
+fn oversized_service() -> String {
+    let value = |number| format!("{number}-{}", "x".repeat(200));
+    let class =
+        |n| format!("{{ name: c{n}, permitted: [DE, NL], match: {{ header: {{ name: x-c, value: {} }} }} }}", value(n));
+    let classes: Vec<String> = (0..60).map(class).collect();
+    let routes: Vec<String> = (0..100).map(|number| format!("{{ prefix: /{number}/ }}")).collect();
+    format!(
+        "apiVersion: tidegate/v1
+kind: Service
+name: large
+spec:
+  listener: {{ name: large, address: 0.0.0.0, port: 10001, trustedHops: [10.0.9.0/24] }}
+  routes: [{}]
+  classes: [{}]
+  endpoints: [{{ region: aws/eu-central-1, host: 127.0.11.99, port: 8080 }}]
+---
+{SERVICE_START}",
+        routes.join(", "),
+        classes.join(", ")
+    )
+}
+
+const SERVICE_START: &str = "# The service, its residency classes";
+const TOO_LARGE: &str = "the routes of listener `large` take more than the limit of 64 MiB";
+
+#[tokio::test]
+async fn oversized_routes_are_refused_without_a_canary_and_at_a_first_start() -> Result<()> {
+    let service = oversized_service();
+    let edits = [(SERVICE_START, service.as_str())];
+    let mut fixture = Fixture::new()?;
+    let (_, text) = fixture.apply(&edits, &["accept_gap", "at_once", "skip_probes"]).await?;
+    assert!(text.contains("TG-2003") && text.contains(TOO_LARGE), "{text}");
+    assert_eq!(fixture.active()?, revision(&[])?);
+
+    let dir = tempfile::tempdir()?;
+    for (name, text) in documents(&edits) {
+        let file = dir.path().join(name);
+        std::fs::create_dir_all(file.parent().context("no directory")?)?;
+        std::fs::write(file, text)?;
+    }
+    let started =
+        crate::start::initial_candidate(dir.path(), None, None, &fixture.server.app.metrics.widenings_refused);
+    let error = format!("{:#}", started.err().context("the server would start")?);
+    assert!(error.contains(TOO_LARGE), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn stored_revision_with_oversized_routes_can_be_narrowed() -> Result<()> {
+    let service = oversized_service();
+    let large = (SERVICE_START, service.as_str());
+    let mut fixture = Fixture::running(&[large])?;
+    let (status, text) = fixture.apply(&[ONLY_DE, large], &["accept_gap", "at_once"]).await?;
+    assert!(status == StatusCode::OK && text.contains(&format!("still to fix: {TOO_LARGE}")), "{text}");
+    assert_eq!(fixture.active()?, revision(&[ONLY_DE, large])?);
     Ok(())
 }

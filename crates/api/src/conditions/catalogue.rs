@@ -376,6 +376,9 @@ catalogue! {
         .origin(Origin::OwnChange),
 
     // Configuration and policy.
+    PublishFailed => entry("The plan cannot be published", "publish-failed")
+        .page("TidegatePublishFailed")
+        .alarm(),
     HostsUnresolved => entry("Host names of endpoints do not resolve", "publish-failed")
         .page("TidegatePlacesUnresolved")
         .by_prometheus()

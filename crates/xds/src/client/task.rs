@@ -103,7 +103,7 @@ impl ClientConfig {
             backoff_min: Duration::from_millis(100),
             backoff_max: Duration::from_secs(5),
             // Above the largest resource that a server publishes.
-            response_bytes_max: 65 << 20,
+            response_bytes_max: 1_025 << 20,
             events_max: 64,
             light: false,
         }

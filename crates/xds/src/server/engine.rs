@@ -63,7 +63,7 @@ impl Default for Limits {
         Self {
             request_bytes_max: 16 << 20,
             response_bytes_max: (4 << 20) - (64 << 10),
-            resource_bytes_max: 64 << 20,
+            resource_bytes_max: 1 << 30,
             names_max: 200_000,
             unknown_names_max: 10_000,
             requests_burst: 2_000,
