@@ -16,6 +16,7 @@
 use crate::bundle::is_bundle_file;
 use crate::compare::permitted_for_request;
 use crate::document::{Document, documents};
+use crate::hosts::DomainIndex;
 use crate::read::has_extension;
 use crate::{Loaded, load_documents};
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,13 +165,17 @@ impl Narrowing {
 #[must_use]
 pub fn restore_limits(backup: &Fleet, files: &Fleet) -> RestoreLimits {
     let places = countries_in_both(backup, files);
+    let domains = DomainIndex::of(files);
     let mut limits = RestoreLimits::default();
     for (index, class) in backup.classes.iter().enumerate() {
         let name = backup.class_name(index.into());
-        let Some(successors) = successors(backup, index.into(), files) else {
+        let services = succeeding_services(&backup.services[class.service.at()], files, &domains);
+        if services.is_empty() {
             limits.unknown.insert(name);
             continue;
-        };
+        }
+        let successors: Vec<ClassIx> =
+            services.into_iter().flat_map(|service| successors(backup, index.into(), files, service)).collect();
         for (country, in_files) in places.iter().filter(|(country, _)| class.permitted.contains(*country)) {
             if successors.iter().any(|successor| !files.classes[successor.at()].permitted.contains(*in_files)) {
                 limits.withheld.insert((name.clone(), *country));
@@ -195,20 +200,39 @@ fn countries_in_both(old: &Fleet, new: &Fleet) -> BTreeSet<(Jurisdiction, Jurisd
     pairs
 }
 
-/// The class of `new` with the name of `class`, and those that take some of its requests. `None` if the first is absent.
-fn successors(old: &Fleet, class: ClassIx, new: &Fleet) -> Option<Vec<ClassIx>> {
+/// The service of `new` with the name of `old`, or else those that now receive its domains: at its listener's address if
+/// any does, and otherwise at any.
+fn succeeding_services<'a>(old: &'a Service, new: &'a Fleet, domains: &DomainIndex<'a>) -> Vec<&'a Service> {
+    if let Some(service) = new.service(&old.name) {
+        return vec![&new.services[service.at()]];
+    }
+    let mut found = Vec::new();
+    for domain in &old.domains {
+        match domains.receiver(&old.listener.address, old.listener.port, domain) {
+            Some(service) => found.push(service),
+            None => found.extend(new.receiving_services(domain).iter().map(|service| &new.services[service.at()])),
+        }
+    }
+    found
+}
+
+/// The classes of `new_service` whose countries bound those of `class`: the one with its name or selector, and those that
+/// take some of its requests. If none has either, any of them could be it.
+fn successors(old: &Fleet, class: ClassIx, new: &Fleet, new_service: &Service) -> Vec<ClassIx> {
     let old_class = &old.classes[class.at()];
     let old_service = &old.services[old_class.service.at()];
-    let service = new.service(&old_service.name)?;
-    let new_service = &new.services[service.at()];
-    let mut found = vec![new.class_of(service, old_class.name.as_str())?];
+    let classes = || new_service.classes.iter().copied();
+    let by_name = classes().find(|other| new.classes[other.at()].name == old_class.name);
+    let by_selector = classes().find(|other| new.classes[other.at()].matched_by.includes(&old_class.matched_by));
+    let Some(same) = by_name.or(by_selector) else { return new_service.classes.clone() };
+    let mut found = vec![same];
     let selectors = new_service.classes.iter().map(|other| Some(&new.classes[other.at()].matched_by));
     for selector in selectors.chain([Some(&old_class.matched_by), None]) {
         if selected(old, old_service, selector) == Some(class) {
             found.extend(selected(new, new_service, selector));
         }
     }
-    Some(found)
+    found
 }
 
 /// The names whose `classes` gain one that forbids an edge. A name without that list follows its services, whose own

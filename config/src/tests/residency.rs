@@ -383,3 +383,23 @@ fn restore_withholds_a_country_whose_region_the_files_have_corrected() {
     let withheld = crate::restore_limits(&backup, &fleet(&[])).withheld;
     assert!(withheld.contains(&("payroll/eu".to_owned(), Jurisdiction::new("NL").unwrap())), "{withheld:?}");
 }
+
+#[test]
+fn restore_finds_a_renamed_class_by_its_selector_or_else_uses_the_countries_of_all() {
+    let backup = fleet(&[]);
+    let countries_of_eu = |edits: &[(&str, &str, &str)]| {
+        let limits = crate::restore_limits(&backup, &fleet(edits));
+        assert!(limits.unknown.is_empty(), "{limits:?}");
+        let of_eu = limits.withheld.iter().filter(|(class, _)| class == "payroll/eu");
+        of_eu.map(|(_, country)| country.to_string()).collect::<Vec<_>>()
+    };
+    let renamed = (SERVICE, "- name: eu\n", "- name: europe\n");
+    let narrowed = (SERVICE, "permitted: [DE, NL]", "permitted: [NL]");
+    assert!(countries_of_eu(&[renamed]).is_empty());
+    assert_eq!(countries_of_eu(&[renamed, narrowed]), ["DE"]);
+    let other_service = (SERVICE, "name: payroll\n", "name: wages\n");
+    assert_eq!(countries_of_eu(&[renamed, narrowed, other_service]), ["DE"]);
+    assert_eq!(countries_of_eu(&[narrowed, other_service, (SERVICE, "port: 10000", "port: 10001")]), ["DE"]);
+    // One of the service's classes permits only the US.
+    assert_eq!(countries_of_eu(&[renamed, (SERVICE, "value: eu }", "value: europe }")]), ["DE", "NL"]);
+}

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 pub struct RestoreLimits {
     /// The countries that only the backup permits.
     pub withheld: BTreeSet<(String, Jurisdiction)>,
-    /// The classes that the files lack. They keep the backup's countries.
+    /// The classes whose service the files lack. They keep the backup's countries.
     pub unknown: BTreeSet<String>,
 }
 
@@ -69,7 +69,7 @@ impl RestoreLimits {
             lines.push(format!("{class} is not served in {country}, where the backup permits more than the files"));
         }
         for class in &self.unknown {
-            lines.push(format!("{class} keeps the backup's countries unchecked, because the files lack it"));
+            lines.push(format!("{class} keeps the backup's countries unchecked, because the files lack its service"));
         }
         lines
     }

@@ -184,7 +184,7 @@ fn add_unknown(uses: &mut Uses, class: String, name: String) {
     uses.entry(class).or_default().push(unknown);
 }
 
-/// The names of the classes that have lost a country or are gone, or whose requests now get a stricter class.
+/// The names of the classes that have lost a country or their service, or whose requests now get a stricter class.
 fn narrowed_classes(before: &Fleet, after: &Fleet) -> Vec<String> {
     tidegate_config::restore_limits(before, after).classes().into_iter().cloned().collect()
 }

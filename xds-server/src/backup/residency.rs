@@ -3,7 +3,8 @@
 //! Without `--config` on the restore, the first server to start uses its own files, which `config apply` does not
 //! update. `config reload` confirms residency too. Until the confirmation:
 //!
-//! - A class that the files lack, or have renamed, keeps the backup's countries.
+//! - A renamed class is found by its selector, and a renamed service by its domains. A class that cannot be found gets
+//!   the countries that all classes of its service share, and keeps the backup's only if the files lack that service.
 //! - If the files have moved a region to a forbidden country, its whole country in the backup is withheld.
 //! - `status` has an alarm for each difference, and the residency report is `incomplete`.
 //! - No pod is removed, and no primary or volume moves.
