@@ -141,6 +141,9 @@ async fn paused_automation_reports_outage_and_acts_when_resumed() -> Result<()> 
     let mut testbed = Testbed::start().await?;
     let before = testbed.splits().await?;
     testbed.tidegate(&["automation", "pause", "--only", "safety", "--reason", "hands off"])?;
+    let shown = testbed.tidegate(&["status"])?;
+    let says_off = shown.lines().any(|line| line.starts_with("failover") && line.contains("off"));
+    ensure!(says_off && testbed.status().await?.summary == "degraded", "{shown}");
     // Keep its prober alive. Without it this small fleet soon cannot confirm that the other provider is healthy, and
     // holds its weights.
     testbed.one.clear();

@@ -27,6 +27,9 @@ fn print_status(status: &Status) {
         print_line("mode", format!("{}; see `tidegate report observed`", status.mode.describe()));
     }
     let is_observing = status.mode == FleetMode::Observe;
+    if !status.automation_safety.on {
+        print_line("failover", format!("{}: safety automation is paused, so an outage moves nothing", state("off")));
+    }
     print_requests(status);
     let shed_heading = if is_observing { "would shed" } else { "shedding" };
     print_section(shed_heading, (!status.shed.is_empty()).then(|| shedding(&status.shed)));

@@ -15,7 +15,8 @@ pub struct Status {
     /// The connected programs whose version is not `server_version`; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_versions: Vec<String>,
-    /// `ok`, `degraded`, `outage` or `alarm`. An unhealthy store or a missing leader also gives `alarm`.
+    /// `ok`, `degraded`, `outage` or `alarm`. An unhealthy store or a missing leader also gives `alarm`, and
+    /// paused safety automation at least `degraded`.
     pub summary: String,
     /// Absent in mode `full`. In mode `observe`, no decision, move or shedding is carried out.
     #[serde(default, skip_serializing_if = "crate::FleetMode::is_full")]

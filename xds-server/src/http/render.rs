@@ -91,6 +91,7 @@ pub(super) fn status_with(
     } else if unhealthy.is_empty()
         && failing.is_empty()
         && !has_lost_all_proxies
+        && model.intents.automation.safety.is_on(wall)
         && !super::readiness::is_control_plane_impaired(model, readiness)
     {
         "ok"
