@@ -1,6 +1,7 @@
 //! `tidegate init`: writes a first fleet from flags, answers and Kubernetes clusters.
 
 mod cron_jobs;
+mod entry;
 mod followers;
 mod ingress;
 mod kubernetes;

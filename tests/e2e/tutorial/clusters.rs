@@ -31,6 +31,19 @@ spec:
   ports: [{ name: metrics, port: 9090 }, { name: http, port: 80, targetPort: 8080 }]
 ";
 
+/// It leads to a second Service of the same pods, and its controller has no Service.
+const INGRESS: &str = "\
+apiVersion: v1
+kind: Service
+metadata: { name: inner, namespace: default }
+spec: { selector: { app: web }, ports: [{ port: 80, targetPort: 8080 }] }
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: { name: web, namespace: default }
+spec: { defaultBackend: { service: { name: inner, port: { number: 80 } } } }
+";
+
 fn node(name: &str, region: &str) -> String {
     let metadata = json!({ "name": name, "labels": { "topology.kubernetes.io/region": region } });
     let spec = json!({ "providerID": format!("gce://project/{region}-a/{name}") });
@@ -71,13 +84,17 @@ async fn init_reads_clusters_but_never_guesses_a_country() -> Result<()> {
     }
 
     cluster.apply(&WEB.replace("port: http }", "port: 9090 }").replace("replicas: 0", "replicas: 4")).await?;
-    user.run(&init("managed --country gcp/europe-west4=NL")).await?;
+    user.expect_error(&init("managed --country gcp/europe-west4=NL"), "pass --health-check PATH").await?;
+    user.run(&init("managed --country gcp/europe-west4=NL --health-check tcp")).await?;
     let text = user.read("managed/fleet.yaml")?;
     ensure!(text.contains("port: 80 }") && text.contains("healthCheck: { tcp: {} }"), "{text}");
     ensure!(text.contains("minReplicas: 4 #"), "{text}");
     // A shell's proxy settings must not stop it.
     let proxy = "HTTPS_PROXY=http://127.0.0.1:1 NO_PROXY=127.0.0.0/8,localhost";
-    user.run(&format!("{proxy} {}", init("proxied --country gcp/europe-west4=NL"))).await?;
+    user.run(&format!("{proxy} {}", init("proxied --country gcp/europe-west4=NL --health-check /"))).await?;
+
+    cluster.apply(INGRESS).await?;
+    user.expect_error(&init("guarded --country gcp/europe-west4=NL"), "pass --bypass-ingress").await?;
 
     cluster.apply(&workload_manifest("shop", "api", 80)).await?;
     cluster.kubectl_with_input(&["create", "-f", "-"], &node("c", "us-east1")).await?;
@@ -85,7 +102,8 @@ async fn init_reads_clusters_but_never_guesses_a_country() -> Result<()> {
     user.expect_error(&init("two --workload shop/web"), "has no Deployment shop/web").await?;
     user.expect_error(&init("two --workload shop/api"), "several regions").await?;
     let two = "two --workload shop/api --from-kube-context arn:aws:eks:eu-west-2:1:cluster/London \
-               --region gcp/europe-west4,aws/eu-west-2 --country gcp/europe-west4=NL,aws/eu-west-2=GB";
+               --region gcp/europe-west4,aws/eu-west-2 --country gcp/europe-west4=NL,aws/eu-west-2=GB \
+               --health-check /";
     user.run(&init(two)).await?;
     let text = user.read("two/fleet.yaml")?;
     ensure!(text.lines().count() <= 30 && text.contains("london: { region: aws/eu-west-2"), "{text}");

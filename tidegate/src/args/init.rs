@@ -51,6 +51,14 @@ pub(crate) struct Init {
     /// routes.
     #[arg(long, requires = "from_kube_context")]
     pub(crate) scale: bool,
+    /// Send requests straight to the Deployment's Service or pods. Whatever its Ingress or HTTPRoute enforces, such as
+    /// authentication, then no longer applies.
+    #[arg(long, requires = "from_kube_context")]
+    pub(crate) bypass_ingress: bool,
+    /// The HTTP path to check instead of the readiness probe. `tcp` checks only the connection, which a load balancer
+    /// or gateway may accept while the application is dead.
+    #[arg(long, value_name = "PATH", requires = "from_kube_context", value_parser = check_choice)]
+    pub(crate) health_check: Option<CheckChoice>,
     /// Start in mode `observe`: Tidegate changes nothing and needs no proxy, and `report observed` shows what it would
     /// have done. Add --prices for savings.
     #[arg(long, conflicts_with = "example")]
@@ -63,6 +71,23 @@ pub(crate) struct Init {
     #[arg(long, value_name = "NAME", value_parser = EXAMPLES.map(|(name, _)| name))]
     #[arg(conflicts_with_all = ["service", "region", "country", "address", "port", "from_kube_context", "prices"])]
     pub(crate) example: Option<String>,
+}
+
+/// The value of `--health-check`.
+#[derive(Debug, Clone)]
+pub(crate) enum CheckChoice {
+    Path(String),
+    Tcp,
+}
+
+pub(crate) fn check_choice(text: &str) -> Result<CheckChoice, String> {
+    if text == "tcp" {
+        Ok(CheckChoice::Tcp)
+    } else if text.starts_with('/') && text.chars().all(|c| c.is_ascii_graphic()) {
+        Ok(CheckChoice::Path(text.to_owned()))
+    } else {
+        Err("write a path that begins with `/` and has no spaces, or `tcp`".to_owned())
+    }
 }
 
 pub(crate) fn region_name(text: &str) -> Result<RegionName, String> {

@@ -2,8 +2,8 @@
 //!
 //! The region comes from the nodes' `providerID` and `topology.kubernetes.io/region` label, and must be given if any
 //! node lacks them. `podsMax` is the nodes' allocatable pods. The port is the Service's port 80 or 443, or one with a
-//! well-known name; otherwise it is the one with the readiness probe, or the first. Proxies use that Service's load
-//! balancer, or else the ingress controller in front of it, or else the pods' addresses.
+//! well-known name; otherwise it is the one with the readiness probe, or the first. `entry` chooses the way by
+//! which proxies reach that Service, and its health check.
 //!
 //! The other settings have these sources:
 //!
@@ -14,14 +14,14 @@
 //!   `--workload`, and its readiness probe.
 //! - `domains` and `routes`: its Ingress and HTTPRoute objects. A pattern becomes the prefix `/`. Certificates, filters
 //!   and annotations are not copied.
-//! - The Cluster's `gateway`: the Service of the ingress controller, unless the workload has its own load balancer and
-//!   gets all routes. A cloud's HTTP load balancer has no Service and is bypassed.
+//! - The Cluster's `gateway`: the Service of the ingress controller.
 //! - `scaledBy`, with `--scale`: `hpa` or `keda` for a Deployment that has one, and otherwise `tidegate`.
 
+use super::entry::{Entry, Exposed, health_check};
 use super::ingress::{self, Rule};
 use super::prompt::Prompt;
 use super::survey::{Survey, survey};
-use super::template::{Application, Backends, Cluster, Draft, Gateway, HealthCheck, Reach, Target};
+use super::template::{Application, Backends, Cluster, Draft, HealthCheck, Target};
 use super::{countries, cron_jobs, followers, service};
 use crate::args::init::{Init, region_name};
 use crate::failure::Failure;
@@ -57,7 +57,8 @@ pub(super) async fn from_clusters(args: &Init, prompt: &mut Prompt) -> Result<Dr
     let namespace = check_flags(args)?;
     let contexts = &args.from_kube_context;
     let surveys = futures::future::try_join_all(contexts.iter().map(|context| survey(context, namespace))).await?;
-    let workloads: Vec<Workloads> = surveys.iter().map(|survey| workloads(survey, namespace.is_some())).collect();
+    let workloads: Vec<Workloads> =
+        surveys.iter().map(|survey| workloads(survey, namespace.is_some(), args.bypass_ingress)).collect();
     let chosen = choose_workload(&surveys, &workloads, args, prompt)?;
     let first = &workloads[0][&chosen];
     let target = &first.target;
@@ -66,8 +67,12 @@ pub(super) async fn from_clusters(args: &Init, prompt: &mut Prompt) -> Result<Dr
         cluster_regions.push(region(survey, args.region.get(i), prompt)?);
     }
     let names = cluster_names(contexts, &cluster_regions);
-    let entries: Vec<Entry> =
-        surveys.iter().zip(&workloads).map(|(survey, all)| entry(survey, &all[&chosen])).collect();
+    let mut entries = Vec::new();
+    for (survey, all) in surveys.iter().zip(&workloads) {
+        let workload = &all[&chosen];
+        let exposed = Exposed { target: &workload.target, has_load_balancer: workload.has_load_balancer };
+        entries.push(Entry::choose(survey, exposed, args, prompt)?);
+    }
     let routing = ingress::routing(&entries[0].rules);
     let mut clusters = Vec::new();
     let mut regions = Vec::new();
@@ -101,7 +106,7 @@ pub(super) async fn from_clusters(args: &Init, prompt: &mut Prompt) -> Result<Dr
     let draft = Draft {
         regions: countries(regions, &[], args, prompt)?,
         service: service(args, &target.deployment, prompt)?,
-        check: health_check(&chosen, first, &entries),
+        check: health_check(target, first.check.as_ref(), &entries, args, prompt)?,
         routing,
         trusted_hops: args.trusted_hop.clone(),
         backends: Backends::Pods { clusters, application: application(args, &surveys, target) },
@@ -142,63 +147,13 @@ fn application(args: &Init, surveys: &[Survey], target: &Target) -> Application 
     Application { target: target.clone(), scaler, followers }
 }
 
-fn workloads(survey: &Survey, is_namespace_named: bool) -> Workloads {
-    let all = survey.deployments.iter().filter_map(|deployment| workload(deployment, &survey.services));
+fn workloads(survey: &Survey, is_namespace_named: bool, bypasses_ingress: bool) -> Workloads {
+    let all = survey.deployments.iter().filter_map(|deployment| {
+        let rules = if bypasses_ingress { Vec::new() } else { ingress::rules(survey, &deployment.namespace()?) };
+        workload(deployment, &survey.services, &rules)
+    });
     let wanted = all.filter(|found| is_namespace_named || !found.target.namespace.starts_with("kube-"));
     wanted.map(|found| (format!("{}/{}", found.target.namespace, found.target.deployment), found)).collect()
-}
-
-/// The way by which requests reach the application in one cluster.
-struct Entry {
-    reach: Reach,
-    /// The Ingress and HTTPRoute rules whose requests can come this way.
-    rules: Vec<Rule>,
-}
-
-fn entry(survey: &Survey, workload: &Workload) -> Entry {
-    let context = &survey.context;
-    let Target { namespace, service, .. } = &workload.target;
-    let mut rules = ingress::of_application(ingress::rules(survey, namespace), service);
-    let has_other_services = rules.iter().any(|rule| rule.service != *service);
-    // Only the ingress controller can divide requests between several Services.
-    if (has_other_services || !workload.has_load_balancer)
-        && let Some(gateway) = ingress::gateway(&rules, &survey.services)
-    {
-        if rules.iter().any(|rule| rule.has_tls) {
-            let Gateway { service, port, .. } = &gateway;
-            let fix = "if it redirects or refuses plain HTTP, change the gateway's `port` and set `upstream.tls`";
-            eprintln!("warning: proxies use port {port} of {service} in `{context}`, which also serves TLS; {fix}");
-        }
-        return Entry { reach: Reach::SharedGateway(gateway), rules };
-    }
-    if !rules.is_empty() {
-        let lost = "its rewrites, filters and routes to other Services are not in the fleet";
-        eprintln!("warning: proxies bypass the Ingress or HTTPRoute of {service} in `{context}`; {lost}");
-    }
-    rules.retain(|rule| rule.service == *service);
-    if workload.has_load_balancer {
-        return Entry { reach: Reach::OwnService, rules };
-    }
-    eprintln!("warning: {service} has no load balancer in `{context}`, so proxies must reach its pods directly");
-    Entry { reach: Reach::Pods, rules }
-}
-
-/// Probes go the same way as requests, so a shared gateway must send them on to the workload.
-fn health_check(name: &str, workload: &Workload, entries: &[Entry]) -> HealthCheck {
-    let Some(check) = &workload.check else {
-        eprintln!("warning: {name} has no usable readiness probe on its Service's port, so it gets a TCP check");
-        return HealthCheck::Tcp;
-    };
-    let is_routed = |entry: &Entry| match check {
-        HealthCheck::Http { path, tls: false } => ingress::routes_probe(&entry.rules, path, &workload.target.service),
-        HealthCheck::Http { tls: true, .. } | HealthCheck::Grpc { .. } | HealthCheck::Tcp => false,
-    };
-    if entries.iter().filter(|entry| matches!(entry.reach, Reach::SharedGateway(_))).all(is_routed) {
-        return check.clone();
-    }
-    let fix = "the TCP check tests only the gateway, so set `healthCheck` to a path that it routes";
-    eprintln!("warning: the readiness probe of {name} cannot be sent through its gateway; {fix}");
-    HealthCheck::Tcp
 }
 
 fn choose_workload(
@@ -253,8 +208,9 @@ fn exposure(workload: &Workload, rules: &[Rule]) -> Exposure {
     }
 }
 
-/// Pairs a Deployment with the Service that selects its pods, preferring a load balancer, then the same name.
-fn workload(deployment: &Deployment, services: &[Service]) -> Option<Workload> {
+/// Pairs a Deployment with a Service that selects its pods. It prefers one that `rules` lead to, then a load balancer,
+/// then the same name.
+fn workload(deployment: &Deployment, services: &[Service], rules: &[Rule]) -> Option<Workload> {
     let name = deployment.name_any();
     let namespace = deployment.namespace()?;
     let template = &deployment.spec.as_ref()?.template;
@@ -275,7 +231,8 @@ fn workload(deployment: &Deployment, services: &[Service]) -> Option<Workload> {
         let has_load_balancer = spec.type_.as_deref() == Some("LoadBalancer") || has_external_ips;
         Some(Workload { target, check, has_load_balancer, replicas })
     });
-    candidates.min_by_key(|found| (!found.has_load_balancer, found.target.service != name))
+    let is_routed = |found: &Workload| rules.iter().any(|rule| rule.service == found.target.service);
+    candidates.min_by_key(|found| (!is_routed(found), !found.has_load_balancer, found.target.service != name))
 }
 
 fn is_for_users(port: &ServicePort) -> bool {

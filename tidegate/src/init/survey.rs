@@ -37,6 +37,8 @@ pub(super) struct Survey {
     pub(super) ingresses: Vec<Ingress>,
     pub(super) http_routes: Vec<DynamicObject>,
     pub(super) gateways: Vec<DynamicObject>,
+    /// Ingresses or HTTPRoutes may exist that the user is not allowed to list.
+    pub(super) has_unread_routes: bool,
 }
 
 /// Reads one namespace, or all of them.
@@ -73,11 +75,15 @@ impl Reader<'_> {
         if services.is_empty() {
             services = self.api::<Service>().list(&all).await?.items;
         }
-        let http_routes = self.custom(GATEWAY_API, "HTTPRoute", "httproutes", self.namespace).await?;
+        let ingresses = self.if_allowed(self.api::<Ingress>(), &all).await?;
+        let http_routes = self.custom_api(GATEWAY_API, "HTTPRoute", "httproutes", self.namespace);
+        let http_routes = self.if_allowed(http_routes, &all).await?;
+        let has_unread_routes = ingresses.is_none() || http_routes.is_none();
+        let http_routes = http_routes.unwrap_or_default();
         let gateways = if http_routes.is_empty() {
             Vec::new()
         } else {
-            self.custom(GATEWAY_API, "Gateway", "gateways", None).await?
+            self.optional(self.custom_api(GATEWAY_API, "Gateway", "gateways", None), &all).await?
         };
         Ok(Survey {
             context: self.context.to_owned(),
@@ -88,9 +94,10 @@ impl Reader<'_> {
             cron_jobs: self.optional(self.api::<CronJob>(), &all).await?,
             autoscalers: self.optional(self.api::<HorizontalPodAutoscaler>(), &all).await?,
             services,
-            ingresses: self.optional(self.api::<Ingress>(), &all).await?,
+            ingresses: ingresses.unwrap_or_default(),
             http_routes,
             gateways,
+            has_unread_routes,
         })
     }
 
@@ -109,39 +116,39 @@ impl Reader<'_> {
     where
         K: Clone + Debug + DeserializeOwned,
     {
+        Ok(self.if_allowed(api, params).await?.unwrap_or_default())
+    }
+
+    /// `None` if the kind may not be listed.
+    async fn if_allowed<K>(&self, api: Api<K>, params: &ListParams) -> Result<Option<Vec<K>>, kube::Error>
+    where
+        K: Clone + Debug + DeserializeOwned,
+    {
         match api.list(params).await {
-            Ok(list) => Ok(list.items),
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
+            Ok(list) => Ok(Some(list.items)),
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(Some(Vec::new())),
             Err(kube::Error::Api(status)) if status.code == 403 => {
                 eprintln!("warning: some objects of `{}` were not read: {}", self.context, status.message);
-                Ok(Vec::new())
+                Ok(None)
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Lists the objects of a custom resource at version `v1`.
-    async fn custom(
-        &self,
-        group: &str,
-        kind: &str,
-        plural: &str,
-        namespace: Option<&str>,
-    ) -> Result<Vec<DynamicObject>, kube::Error> {
+    /// A custom resource at version `v1`.
+    fn custom_api(&self, group: &str, kind: &str, plural: &str, namespace: Option<&str>) -> Api<DynamicObject> {
         let resource = ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, "v1", kind), plural);
-        let api: Api<DynamicObject> = match namespace {
+        match namespace {
             Some(namespace) => Api::namespaced_with(self.client.clone(), namespace, &resource),
             None => Api::all_with(self.client.clone(), &resource),
-        };
-        self.optional(api, &ListParams::default()).await
+        }
     }
 
     async fn node_autoscaler(&self, nodes: &[Node]) -> Result<Option<&'static str>, kube::Error> {
         let is_from_karpenter = |node: &Node| KARPENTER_LABELS.iter().any(|label| node.labels().contains_key(*label));
         // In an idle standby cluster, Karpenter may have started no node yet.
-        if nodes.iter().any(is_from_karpenter)
-            || !self.custom("karpenter.sh", "NodePool", "nodepools", None).await?.is_empty()
-        {
+        let node_pools = self.custom_api("karpenter.sh", "NodePool", "nodepools", None);
+        if nodes.iter().any(is_from_karpenter) || !self.optional(node_pools, &ListParams::default()).await?.is_empty() {
             return Ok(Some("Karpenter"));
         }
         // On GKE and AKS the Cluster Autoscaler's pods are hidden, but it still publishes its status here.
