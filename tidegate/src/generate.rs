@@ -7,6 +7,7 @@ mod clusters;
 mod control_plane;
 mod credentials;
 mod helm;
+mod load_balancers;
 mod machines;
 mod saved_flags;
 mod secrets_dir;

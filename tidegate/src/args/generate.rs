@@ -1,6 +1,7 @@
 //! The flags of `generate`.
 
 use clap::{Args, Subcommand, ValueEnum};
+use serde::{Deserialize, Serialize};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use tidegate_domain::Name;
@@ -69,6 +70,14 @@ pub(crate) struct Helm {
     /// Give the proxies a public load balancer instead of an internal one. Later runs keep the choice.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) public_edges: Option<bool>,
+    /// The annotation that makes a load balancer internal at a provider other than `aws`, `gcp` and `azure`.
+    /// Repeatable. Later runs keep them, unless they give others.
+    #[arg(long, value_name = "PROVIDER:KEY=VALUE", value_parser = internal_annotation)]
+    pub(crate) internal_annotation: Vec<InternalAnnotation>,
+    /// Accept that the load balancers of servers, stores, probers and proxies may be public at this provider, as when
+    /// your own values restrict them. Repeatable. Later runs keep them, unless they name others.
+    #[arg(long, value_name = "PROVIDER", value_delimiter = ',')]
+    pub(crate) allow_public: Vec<String>,
     /// The directory with the charts. Defaults to the installed ones, or else to `deploy/helm`.
     #[arg(long, value_name = "DIR")]
     pub(crate) charts: Option<PathBuf>,
@@ -86,6 +95,23 @@ impl Helm {
     pub(crate) fn namespace(&self) -> &str {
         self.namespace.as_deref().unwrap_or("tidegate")
     }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct InternalAnnotation {
+    pub(crate) provider: String,
+    pub(crate) key: String,
+    pub(crate) value: String,
+}
+
+fn internal_annotation(text: &str) -> Result<InternalAnnotation, &'static str> {
+    let form = "write PROVIDER:KEY=VALUE, such as `oci:service.beta.kubernetes.io/oci-load-balancer-internal=true`";
+    let (name, value) = text.split_once('=').ok_or(form)?;
+    let (provider, key) = name.split_once(':').ok_or(form)?;
+    if provider.is_empty() || key.is_empty() {
+        return Err(form);
+    }
+    Ok(InternalAnnotation { provider: provider.to_owned(), key: key.to_owned(), value: value.to_owned() })
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -26,7 +26,7 @@ use super::credentials::{self, APPLY_TOKEN, Ca, SharedSecrets, TRUST_DOMAIN, com
 use super::saved_flags::SavedFlags;
 use super::secrets_dir::{SecretsDir, outside_fleet, resolve, unusable};
 use super::sites::Layout;
-use super::{Generated, HEADER, control_plane, load, object_name, values};
+use super::{Generated, HEADER, control_plane, load, load_balancers, object_name, values};
 use crate::args::generate::Helm;
 use crate::failure::Failure;
 use crate::output::shell_word;
@@ -105,6 +105,7 @@ pub(super) fn generate(given: &Helm, issuer_ca: Option<&Path>) -> Result<Generat
     let layout = Layout::choose(args, &loaded.fleet, &secrets_path)?;
     let plans = clusters::plan(args, &loaded.fleet, &layout)?;
     check_addresses(&plans)?;
+    load_balancers::check(args, &plans)?;
     check_script_names(&layout, &plans)?;
     let document = control_plane::document(fleet, &loaded, &layout.sites)?;
     let fleet_dir = fleet_dir(fleet)?;
@@ -224,9 +225,6 @@ fn print_warnings(plans: &[ClusterPlan<'_>]) {
         if plan.server.as_ref().is_some_and(|server| server.site.is_none()) {
             let risk = "nothing fails over if that cluster is lost";
             eprintln!("warning: the only server runs in {cluster}, so {risk}; see docs/how-to/helm.md#three-sites");
-        }
-        if !values::KNOWN_CLOUDS.contains(&plan.region.provider.as_str()) {
-            eprintln!("warning: the load balancers in {cluster} may be public; add your provider's annotations");
         }
         names.extend(plan.probers.iter().map(|vantage| gossip_host(vantage)));
     }

@@ -1,6 +1,6 @@
 //! The flags that shape an installation on Kubernetes. One that a later run omits keeps its value.
 
-use crate::args::generate::{Helm, ServerCount};
+use crate::args::generate::{Helm, InternalAnnotation, ServerCount};
 use crate::failure::Failure;
 use serde::{Deserialize, Serialize};
 use std::net::Ipv4Addr;
@@ -17,6 +17,10 @@ pub(super) struct SavedFlags {
     issuer: Option<String>,
     etcd_image: Option<String>,
     public_edges: Option<bool>,
+    #[serde(default)]
+    internal_annotation: Vec<InternalAnnotation>,
+    #[serde(default)]
+    allow_public: Vec<String>,
     /// The user's own values are there too.
     out: Option<PathBuf>,
 }
@@ -32,6 +36,8 @@ impl SavedFlags {
             issuer: args.issuer.as_ref().map(ToString::to_string),
             etcd_image: args.etcd_image.clone(),
             public_edges: args.public_edges,
+            internal_annotation: args.internal_annotation.clone(),
+            allow_public: args.allow_public.clone(),
             out: args.out.clone(),
         }
     }
@@ -58,6 +64,12 @@ impl SavedFlags {
         args.issuer = args.issuer.or(issuer);
         args.etcd_image = args.etcd_image.or(self.etcd_image);
         args.public_edges = args.public_edges.or(self.public_edges);
+        if args.internal_annotation.is_empty() {
+            args.internal_annotation = self.internal_annotation;
+        }
+        if args.allow_public.is_empty() {
+            args.allow_public = self.allow_public;
+        }
         args.out = args.out.or(self.out);
         Ok(args)
     }

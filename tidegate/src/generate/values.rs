@@ -2,16 +2,13 @@
 
 use super::clusters::{ClusterPlan, ServerPlan, gossip_host};
 use super::sites::{Layout, Site};
-use super::{API_PORT, ETCD_QUOTA, XDS_PORT, object_name, urls};
+use super::{API_PORT, ETCD_QUOTA, XDS_PORT, load_balancers, object_name, urls};
 use crate::args::generate::Helm;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 use tidegate_domain::{ClientGroup, DnsServer, EdgeLocation, Fleet, Name, Reach, Scaler};
 
-/// The providers whose annotations for load balancers the charts know.
-pub(super) const KNOWN_CLOUDS: [&str; 3] = ["aws", "gcp", "azure"];
 /// The Secret with a server's certificate for etcd.
 pub(super) const STORE_CLIENT_SECRET: &str = "tidegate-store-tls";
 const BACKUP_SCHEDULE: &str = "17 3 * * *";
@@ -38,38 +35,6 @@ pub(super) fn image(reference: &str) -> Value {
     }
 }
 
-/// `scope` is `internal` or `public`.
-fn load_balancer(plan: &ClusterPlan<'_>, scope: &str) -> Value {
-    let provider = plan.region.provider.as_str();
-    let mut service = json!({ "type": "LoadBalancer" });
-    if KNOWN_CLOUDS.contains(&provider) {
-        service[scope] = json!(provider);
-    }
-    service
-}
-
-/// An internal load balancer that is reached at `host`.
-fn load_balancer_at(plan: &ClusterPlan<'_>, host: &str) -> Value {
-    let mut service = load_balancer(plan, "internal");
-    request_address(&mut service, plan, host);
-    service
-}
-
-fn request_address(service: &mut Value, plan: &ClusterPlan<'_>, host: &str) {
-    if host.parse::<Ipv4Addr>().is_err() {
-        // By default, ExternalDNS reads only the first since 0.22, and only the second before.
-        service["annotations"] = json!({
-            "external-dns.kubernetes.io/hostname": host,
-            "external-dns.alpha.kubernetes.io/hostname": host,
-        });
-    } else if plan.region.provider.as_str() == "aws" {
-        let fix = "use a DNS name, or add the annotations aws-load-balancer-subnets and -private-ipv4-addresses";
-        eprintln!("warning: AWS does not give a load balancer the address {host} by itself; {fix}");
-    } else {
-        service["loadBalancerIP"] = json!(host);
-    }
-}
-
 pub(super) fn server(
     args: &Helm,
     layout: &Layout,
@@ -82,7 +47,7 @@ pub(super) fn server(
     let mut values = json!({
         "image": image(&args.image),
         "externalIP": server.host,
-        "service": load_balancer_at(plan, &server.host),
+        "service": load_balancers::internal_at(args, plan, &server.host),
         // Without a ConfigMap to fall back on, the chart refuses an upgrade that forgets the fleet's files.
         "fleet": { "configMap": "", "apply": { "servers": [api] } },
     });
@@ -90,10 +55,7 @@ pub(super) fn server(
         values["requireSignedReports"] = json!(true);
     }
     if let Some(host) = &server.gossip_host {
-        // The chart takes the rest from the first Service.
-        let mut service = json!({ "address": host });
-        request_address(&mut service, plan, host);
-        values["gossipService"] = service;
+        values["gossipService"] = load_balancers::for_gossip(args, plan, host);
     }
     if let Some(site) = server.site {
         values["etcd"] = json!({ "endpoints": layout.store_endpoints(site), "secretName": STORE_CLIENT_SECRET });
@@ -112,7 +74,7 @@ pub(super) fn etcd(args: &Helm, layout: &Layout, plan: &ClusterPlan<'_>, site: &
         "name": site.name,
         "members": members,
         "clusterToken": layout.store_id,
-        "service": load_balancer_at(plan, &site.store_host),
+        "service": load_balancers::internal_at(args, plan, &site.store_host),
     });
     if let Some(reference) = &args.etcd_image {
         values["image"] = image(reference);
@@ -122,7 +84,7 @@ pub(super) fn etcd(args: &Helm, layout: &Layout, plan: &ClusterPlan<'_>, site: &
 
 pub(super) fn dns(args: &Helm, servers: &[String], plan: &ClusterPlan<'_>, server: &DnsServer) -> Value {
     let name = &server.name;
-    let mut service = load_balancer(plan, "public");
+    let mut service = load_balancers::public(plan);
     match server.addresses.iter().find(|address| address.is_ipv4()) {
         Some(address) if plan.region.provider.as_str() == "aws" => {
             let fix = "add the annotations aws-load-balancer-eip-allocations and -subnets";
@@ -150,7 +112,7 @@ pub(super) fn agent(args: &Helm, servers: &[String], fleet: &Fleet, plan: &Clust
     let hosts: BTreeSet<&str> = plan.probers.iter().map(|vantage| gossip_host(vantage)).collect();
     let shared_host = if hosts.len() == 1 { hosts.first() } else { None };
     if let Some(host) = shared_host {
-        values["proberService"] = load_balancer_at(plan, host);
+        values["proberService"] = load_balancers::internal_at(args, plan, host);
         values["proberService"]["shared"] = json!(true);
     }
     let mut probers = Vec::new();
@@ -158,7 +120,7 @@ pub(super) fn agent(args: &Helm, servers: &[String], fleet: &Fleet, plan: &Clust
         let secret = tls_secret("prober", &vantage.name);
         let mut prober = json!({ "name": vantage.name.as_str(), "gossip": vantage.gossip, "secretName": secret });
         if shared_host.is_none() {
-            prober["service"] = load_balancer_at(plan, gossip_host(vantage));
+            prober["service"] = load_balancers::internal_at(args, plan, gossip_host(vantage));
         }
         probers.push(prober);
     }
@@ -229,10 +191,10 @@ impl<'a> Namespaces<'a> {
 /// Existing public edges get no preset. On AWS it would replace their load balancer, or Kubernetes would refuse it.
 fn edge_service(args: &Helm, layout: &Layout, plan: &ClusterPlan<'_>) -> Value {
     if args.public_edges != Some(true) {
-        return load_balancer(plan, "internal");
+        return load_balancers::internal(args, plan);
     }
     if !layout.is_from_earlier_release {
-        return load_balancer(plan, "public");
+        return load_balancers::public(plan);
     }
     if plan.region.provider.as_str() == "aws" {
         let fix = "to replace it, delete the Service and set `service.public: aws` in your own values";
@@ -270,7 +232,7 @@ pub(super) fn edge(args: &Helm, layout: &Layout, fleet: &Fleet, plan: &ClusterPl
     if !layout.is_from_earlier_release
         && let Some(host) = declared_hostname(fleet, group)
     {
-        request_address(&mut service, plan, host);
+        load_balancers::request_address(&mut service, plan, host);
     }
     json!({
         "image": image(&args.image),

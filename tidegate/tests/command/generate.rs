@@ -128,6 +128,34 @@ fn helm_values_follow_the_fleet_and_secrets_stay_private_and_unchanged() {
 }
 
 #[test]
+fn load_balancers_at_another_provider_need_its_annotation_or_the_operators_word() {
+    let home = Home::new();
+    fs::write(home.path("fleet/fleet.yaml"), FLEET.replace("gcp", "oci")).expect("the fleet");
+    for flags in ["", "--internal-annotation other:internal=true", "--allow-public other"] {
+        assert_exit(&home.helm(flags), 2, "the internal load balancers in second may be public");
+    }
+    assert!(!home.path(".local").exists() && !home.path("tidegate-values").exists());
+    // The second run has no flag.
+    for flags in ["--internal-annotation oci:lb.example/internal=true --gossip-address gossip.example", ""] {
+        assert_exit(&home.helm(flags), 0, "");
+        for (release, key) in [
+            ("tidegate-server", "service"),
+            ("tidegate-server", "gossipService"),
+            ("tidegate-agent", "proberService"),
+            ("tidegate-edge-edge", "service"),
+        ] {
+            let service = &home.values(&format!("second/{release}"))[key];
+            assert_eq!(service["annotations"]["lb.example/internal"], "true", "{release}: {service}");
+        }
+    }
+
+    let home = Home::new();
+    fs::write(home.path("fleet/fleet.yaml"), FLEET.replace("gcp", "oci")).expect("the fleet");
+    assert_exit(&home.helm("--allow-public oci"), 0, "");
+    assert_exit(&home.helm(""), 0, "");
+}
+
+#[test]
 fn only_a_new_installation_requires_signed_reports() {
     let home = Home::new();
     assert_exit(&home.helm(""), 0, "");
