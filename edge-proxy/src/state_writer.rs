@@ -234,7 +234,7 @@ mod tests {
     fn pause_grows_with_the_state_up_to_a_limit() {
         let mebibyte = SavedResource { value: vec![0_u8; 1 << 20].into(), ..SavedResource::default() };
         let of_size = |count: usize| SavedState { resources: vec![mebibyte.clone(); count], ..SavedState::default() };
-        assert_eq!(pause_after(&of_size(0)), Duration::ZERO);
+        assert_eq!(pause_after(&state("1", &[("aws/a", "DE", 1)])), Duration::ZERO);
         assert_eq!(pause_after(&of_size(4)), Duration::from_millis(1_024));
         assert_eq!(pause_after(&of_size(64)), PAUSE_MAX);
     }
