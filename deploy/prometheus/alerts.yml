@@ -445,7 +445,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.workload }} has pods in {{ $labels.cluster }}, which residency forbids"
-          description: They may read the class's data directly, and pods behind a gateway may still get its requests.
+          description: They may read the class's data directly. A gateway in front of a ready one gets no requests for the workload.
           runbook: docs/runbooks/forbidden-pods.md
       - alert: TidegateLongUnknown
         expr: tidegate_alarms{kind="long_unknown"} > 0

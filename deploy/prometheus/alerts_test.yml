@@ -742,7 +742,7 @@ tests:
           - exp_labels: { instance: "s1", workload: "payroll/eu", cluster: "be", kind: "forbidden", severity: "page" }
             exp_annotations:
               summary: 'payroll/eu has pods in be, which residency forbids'
-              description: 'They may read the class''s data directly, and pods behind a gateway may still get its requests.'
+              description: 'They may read the class''s data directly. A gateway in front of a ready one gets no requests for the workload.'
               runbook: 'docs/runbooks/forbidden-pods.md'
   - name: TidegateDoubt fires
     interval: 5s

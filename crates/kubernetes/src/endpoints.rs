@@ -60,7 +60,7 @@ pub(crate) struct Endpoint {
     pub(crate) ip: IpAddr,
     /// Empty if the slice does not say.
     pub(crate) node: Box<str>,
-    ready: bool,
+    pub(crate) ready: bool,
 }
 
 /// The endpoints of one slice, ready or not.

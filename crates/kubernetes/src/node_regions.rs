@@ -67,7 +67,7 @@ impl NodeFindings {
             } else if spec.service.is_empty() {
                 "They keep running"
             } else if spec.gateway.is_some() {
-                "Requests still reach them through the gateway"
+                "The gateway gets no traffic while one is ready"
             } else {
                 "They get no traffic"
             };

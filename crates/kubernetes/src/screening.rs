@@ -46,6 +46,8 @@ struct Listing<'a> {
     node: &'a str,
     /// From a pod that its Service's slices would list too, if the Service still selected it.
     needs_slice: bool,
+    /// The Service may send requests to it. Without slices, that is assumed of every ready pod.
+    is_serving: bool,
 }
 
 impl<'a> Objects<'a> {
@@ -67,12 +69,21 @@ impl<'a> Objects<'a> {
             ip: e.ip,
             node: &e.node,
             needs_slice: false,
+            is_serving: e.ready,
         });
         let has_slices = !self.slices.items.is_empty();
         let of_pods = self.pods.items.values().flat_map(move |pod| {
             let needs_slice = has_slices && pod.ready;
+            let is_serving = !has_slices && pod.ready;
             let node = pod.node.as_str();
-            pod.ips.iter().map(move |ip| Listing { pod: pod.id, names_pod: true, ip: *ip, node, needs_slice })
+            pod.ips.iter().map(move |ip| Listing {
+                pod: pod.id,
+                names_pod: true,
+                ip: *ip,
+                node,
+                needs_slice,
+                is_serving,
+            })
         });
         in_slices.chain(of_pods)
     }
@@ -92,6 +103,8 @@ pub(crate) struct Screening {
     /// Pods on a forbidden node, and pods whose address has gone to a pod of another workload.
     pub(crate) excluded: HashSet<PodId>,
     pub(crate) nodes: NodeFindings,
+    /// A ready pod of the Service is on a forbidden node. A gateway chooses the pod itself, so it must get no requests.
+    pub(crate) serves_from_forbidden_node: bool,
 }
 
 impl Screening {
@@ -105,6 +118,8 @@ impl Screening {
             Some(regions) => NodeFindings::of(objects.node_names(), objects.nodes, regions),
             None => NodeFindings::default(),
         };
+        self.serves_from_forbidden_node =
+            objects.listings().any(|listing| listing.is_serving && self.nodes.is_forbidden(listing.node));
         self.excluded.clear();
         let Some(holders) = objects.holders else { return };
         let own_pods = std::cell::LazyCell::new(|| objects.listings().map(|own| own.pod).collect::<HashSet<_>>());
@@ -182,6 +197,7 @@ mod tests {
                 held_hosts: held.addresses.iter().map(|bytes| bytes[3]).collect(),
                 messages: screening.nodes.problems(&spec).into_iter().map(|problem| problem.message).collect(),
                 locations: screening.nodes.locations(),
+                serves_from_forbidden_node: screening.serves_from_forbidden_node,
             }
         }
     }
@@ -191,6 +207,7 @@ mod tests {
         held_hosts: Vec<u8>,
         messages: Vec<String>,
         locations: Vec<NodeLocation>,
+        serves_from_forbidden_node: bool,
     }
 
     #[test]
@@ -243,6 +260,27 @@ mod tests {
     }
 
     #[test]
+    fn only_a_ready_pod_in_a_known_forbidden_country_closes_a_gateway() {
+        let cases = [
+            ("us-east-1", true, true),
+            ("us-east-1", false, false),
+            ("eu-central-1", true, false),
+            ("basement", true, false),
+        ];
+        for (region, ready, expected) in cases {
+            let mut fixture = Fixture::new();
+            let permitted_countries = vec!["DE".to_owned()];
+            fixture.regions = Some(NodeRegions { permitted_countries, ..NodeRegions::default() });
+            let node = json!({"name": "added", "labels": {"topology.kubernetes.io/region": region}});
+            fixture.nodes.insert(project(json!({"metadata": node})));
+            let endpoint = json!({"addresses": ["10.0.0.3"], "nodeName": "added", "conditions": {"ready": ready}});
+            let metadata = json!({"name": "api-2", "labels": {"kubernetes.io/service-name": "api"}});
+            fixture.slices.insert(project(json!({"metadata": metadata, "endpoints": [endpoint]})));
+            assert_eq!(fixture.screen().serves_from_forbidden_node, expected, "{region}, {ready}");
+        }
+    }
+
+    #[test]
     fn forbidden_node_excludes_its_pods_and_an_unknown_one_only_warns() {
         let mut fixture = Fixture::new();
         let forbidden = vec![Forbidden { label: "us-east-1".to_owned(), country: "US".to_owned() }];
@@ -250,7 +288,7 @@ mod tests {
             Some(NodeRegions { permitted: vec!["eu-central-1".to_owned()], forbidden, ..NodeRegions::default() });
         let metadata = json!({"name": "hybrid", "labels": {"topology.kubernetes.io/region": "US-East-1"}});
         fixture.nodes.insert(project(json!({"metadata": metadata})));
-        let Outcome { held_hosts, messages, locations } = fixture.screen();
+        let Outcome { held_hosts, messages, locations, .. } = fixture.screen();
         let foreign = NodeLocation {
             label: "us-east-1".to_owned(),
             forbidden_country: "US".to_owned(),

@@ -458,7 +458,14 @@ impl Tracker {
 
     /// The addresses that the gateway's Service holds while the configured port has none. `None` if that is unknown.
     fn held_by_gateway(&self) -> Option<HeldAddresses> {
-        let watch = self.gateways.as_ref().filter(|watch| has_view(&watch.state()))?;
+        let watch = self.gateways.as_ref()?;
+        // Servers keep the last addresses for as long as those are held.
+        if self.screening.serves_from_forbidden_node {
+            return Some(HeldAddresses::default());
+        }
+        if !has_view(&watch.state()) {
+            return None;
+        }
         let Some(service) = watch.first(&self.spec.gateway.as_ref()?.name) else {
             return Some(HeldAddresses::default());
         };
@@ -481,6 +488,10 @@ impl Tracker {
         let (Some(watch), Some(at)) = (&self.gateways, &self.spec.gateway) else {
             return Some(self.ready.addresses(&self.screening.excluded));
         };
+        // Addresses reach proxies without a plan. So no pause delays this, and no retry or fallback finds the gateway.
+        if self.screening.serves_from_forbidden_node {
+            return Some(AddressSet::default());
+        }
         let hostnames = watch.first(&at.name).map(|service| service.hostnames.clone()).unwrap_or_default();
         self.resolvers = hostnames.iter().map(|hostname| cluster.resolver(hostname)).collect();
         let Some((service, port)) = find_port(watch, at, problems_found) else { return Some(AddressSet::default()) };

@@ -10,8 +10,9 @@
 //!
 //! When no pod is ready, the last addresses stay and probes decide. An address is withdrawn as soon as the agent sees
 //! that its pod is gone, that another pod has it, that its pod is ready but no longer selected, or that the gateway's
-//! Service gave it up. A workload without addresses fails its probes in that cluster, which counts against neither the
-//! region nor the provider.
+//! Service gave it up. A gateway's addresses are also withdrawn while a ready pod behind it is on a forbidden node. A
+//! workload without addresses fails its probes in that cluster, which counts against neither the region nor the
+//! provider.
 //!
 //! A workload can have 200,000 addresses per cluster. A server that starts while the agent is unreachable knows 3,000.
 

@@ -3,8 +3,8 @@
 //! A label is matched against the names of the fleet's regions. An agent at one of the large providers also knows their
 //! regions, and is sent the permitted countries for those.
 //!
-//! With `reach: pods`, pods on a node in a forbidden country get no traffic. A missing or unknown label is a warning. A
-//! Region of that name with `vantageOnly: true` makes a label known.
+//! Pods on a node in a forbidden country get no traffic, and neither does their gateway while one of them is ready. A
+//! missing or unknown label is a warning. A Region of that name with `vantageOnly: true` makes a label known.
 
 use super::Discovery;
 use std::collections::{BTreeMap, BTreeSet};

@@ -15,8 +15,8 @@ impl PlanningContext<'_> {
         }
         let fleet = self.q.fleet;
         let in_conflict = fleet.pools().map(|(pool, _)| pool).filter(|pool| has_only_conflict(self.pool_supply(*pool)));
-        let needed: Vec<PoolIx> =
-            in_conflict.filter(|pool| !self.is_unusable_follower(*pool) && self.outage_needs(*pool)).collect();
+        let usable = in_conflict.filter(|pool| !self.is_unusable_follower(*pool) && !self.has_closed_gateway(*pool));
+        let needed: Vec<PoolIx> = usable.filter(|pool| self.outage_needs(*pool)).collect();
         for pool in needed {
             self.pods.supply[pool.at()].fixed = None;
         }

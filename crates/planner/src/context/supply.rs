@@ -164,7 +164,8 @@ impl PlanningContext<'_> {
                 PoolStatus::Pinned,
             ),
             (fleet.placement_of(index).scaled_by == Scaler::Nobody, PoolStatus::Observed),
-            (is_unusable || self.is_blocked(index, &observed, wanted), PoolStatus::Blocked),
+            (is_unusable || self.has_closed_gateway(index), PoolStatus::Blocked),
+            (self.is_blocked(index, &observed, wanted), PoolStatus::Blocked),
         ];
         let fixed = reasons.into_iter().find_map(|(applies, status)| applies.then_some(status));
         let backend = self.backends.of_placement(pool.placement);
@@ -207,6 +208,14 @@ impl PlanningContext<'_> {
         let blockers = [ProblemKind::Missing, ProblemKind::Permission, ProblemKind::Conflict];
         blockers.iter().any(|kind| observed.has(*kind))
             || (observed.has(ProblemKind::WriteRefused) && reported && !lowering)
+    }
+
+    /// Whether the agent has withdrawn the pool's gateway because of a pod on a forbidden node. More pods would become
+    /// ready there and still take no load, so a move that counted on them would wait for ever.
+    pub(super) fn has_closed_gateway(&self, pool: PoolIx) -> bool {
+        let Some(observed) = self.q.view.pods.pools.get(pool.at()) else { return false };
+        let takes_traffic = self.q.fleet.kubernetes.pools[pool.at()].endpoint.is_some();
+        takes_traffic && observed.has(ProblemKind::Forbidden) && observed.ready > 0 && !observed.has_address
     }
 
     /// Gives each pool the cluster capacity that is not assigned to other pools. The replicas of a label selector

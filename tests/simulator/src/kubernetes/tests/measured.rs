@@ -73,6 +73,19 @@ fn pool_with_pods_on_a_forbidden_node_is_not_scaled_down() {
 }
 
 #[test]
+fn outage_passes_over_a_cluster_whose_gateway_is_closed_by_a_forbidden_node() {
+    let world = &mut settled(&[]).0;
+    let in_gcp = world.deployment("eu", "gcp-nl");
+    in_gcp.canaries = 1;
+    in_gcp.withdrawn = true;
+    in_gcp.problems.push(PoolProblem { kind: ProblemKind::Forbidden, message: "a node is abroad".to_owned() });
+    world.run(5);
+    world.set_provider_down("aws", true);
+    assert!(world.run_until(60, |world| world.rps(0, AZURE) > 0).is_some());
+    assert_eq!(world.replicas("eu")[2], 0);
+}
+
+#[test]
 fn region_limit_sheds_no_lower_priority_for_declared_load_that_nobody_sends() {
     let everywhere_small = ("capacity: 1000000 rps", "capacity: 100 rps");
     let world = &mut settled(&[everywhere_small, ("permitted: [anywhere]", "permitted: [DE, NL]")]).0;
