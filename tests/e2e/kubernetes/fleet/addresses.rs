@@ -1,6 +1,6 @@
 //! Requests go only to addresses that a workload still holds, and only to pods in permitted countries.
 
-use super::workload::{ALL, PODS, REACTION_TIME, Spec, View, Workload, requests};
+use super::workload::{ALL, PODS, Spec, View, Workload, requests};
 use super::{A, B, Fleet, Options, measured};
 use crate::kubernetes::fixture::{Cluster, POD_PORT, deployment, eventually, object, service};
 use anyhow::{Context, Result, ensure};
@@ -38,7 +38,7 @@ async fn requests_follow_held_addresses_node_countries_and_measured_load() -> Re
         address_of_a_deleted_pod_gets_no_requests(&pods, clusters),
         unready_pod_keeps_its_address_until_another_pod_has_it(&pods, &a),
         address_that_a_gateway_gave_up_gets_no_requests(&gateways, clusters),
-        pods_on_a_node_abroad_get_no_requests_or_page(&pods, &gateways, &a),
+        pods_on_a_node_abroad_and_their_gateway_get_no_requests(&pods, &gateways, &a),
         measured::only_load_that_does_not_fit_is_shed(&gateways, &a),
         measured::overload_moves_to_spare_pods_or_raises_an_alarm(&gateways, clusters),
     )?;
@@ -148,7 +148,7 @@ fn pods_on_both_nodes() -> [Value; 2] {
     [near, far]
 }
 
-async fn pods_on_a_node_abroad_get_no_requests_or_page(
+async fn pods_on_a_node_abroad_and_their_gateway_get_no_requests(
     pods: &Fleet,
     gateways: &Fleet,
     cluster: &Cluster,
@@ -157,7 +157,7 @@ async fn pods_on_a_node_abroad_get_no_requests_or_page(
     let behind = gateways.workload(BEHIND);
     let ns = cluster.existing(HYBRID.name);
     ns.create(&[&pods_on_both_nodes()[..], &[service("api")]].concat()).await?;
-    behind.deploy_with(cluster, &pods_on_both_nodes()).await?;
+    let gateway = behind.deploy_with(cluster, &pods_on_both_nodes()).await?;
     let until_far_pod_answers = async |expected: bool| {
         eventually(async || {
             let names = answering_pods(direct, pods.listener).await?;
@@ -167,18 +167,31 @@ async fn pods_on_a_node_abroad_get_no_requests_or_page(
         })
         .await
     };
+    let until_gateway_answers = async |expected: bool| {
+        eventually(async || {
+            let before = requests(&gateway);
+            answering_pods(behind, gateways.listener).await?;
+            let received = requests(&gateway) - before;
+            ensure!((received > 0) == expected, "the gateway got {received} requests");
+            Ok(())
+        })
+        .await
+    };
     let label = async |value: &str| {
         ns.kubectl(&format!("label node {FAR_NODE} --overwrite topology.kubernetes.io/region{value}")).await
     };
     until_far_pod_answers(true).await?;
+    behind.until("the gateway has the traffic", |view| view.shares[A] == ALL).await?;
+    until_gateway_answers(true).await?;
 
     label("=b").await?;
     let node = format!("{FAR_NODE} (NL)");
     let view = direct.until_problem(A, "forbidden", &["Deployment hybrid/api", "get no traffic", &node]).await?;
     ensure!(view.pools[A].addresses <= view.pools[A].replicas, "the far pod has an address: {view:?}");
     until_far_pod_answers(false).await?;
-    behind.until_problem(A, "forbidden", &["Deployment behind/api", "Requests still reach them", &node]).await?;
-    behind.holds(REACTION_TIME, "the gateway keeps its traffic", |view| view.shares[A] == ALL).await?;
+    behind.until_problem(A, "forbidden", &["Deployment behind/api", "gateway gets no traffic", &node]).await?;
+    behind.until("the gateway is withdrawn", |view| view.pools[A].addresses == 0).await?;
+    until_gateway_answers(false).await?;
 
     for unknown in ["=basement", "-"] {
         label(unknown).await?;
@@ -187,6 +200,7 @@ async fn pods_on_a_node_abroad_get_no_requests_or_page(
         let warning = view.pools[A].problems.first().context("no problem")?;
         ensure!(warning.message.ends_with(FAR_NODE), "{warning:?}");
         until_far_pod_answers(true).await?;
+        until_gateway_answers(true).await?;
     }
     Ok(())
 }
