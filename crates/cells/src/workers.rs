@@ -107,9 +107,10 @@ impl Layout {
         let mut free = if is_exclusive { worker.replicas.saturating_sub(possible) } else { u32::MAX };
         for (cluster, site) in &mut sites {
             let facts = worker.sites[cluster];
-            // A forbidden cluster is emptied only if a layout has set its count. Pods that somebody else started there
-            // are reported, not removed.
-            let wanted = if facts.is_forbidden { site.count.is_some().then_some(0) } else { facts.wanted };
+            // A forbidden cluster is emptied if a layout has set its count, or if the planner removes the pods that
+            // somebody else has started there.
+            let is_emptied = site.count.is_some() || facts.wanted == Some(0);
+            let wanted = if facts.is_forbidden { is_emptied.then_some(0) } else { facts.wanted };
             let Some(wanted) = wanted else { continue };
             let current = match site.count.or(facts.settled(site)) {
                 Some(current) => current,
@@ -124,5 +125,21 @@ impl Layout {
         }
         let has_changed = recorded.is_none_or(|layout| layout.sites != sites);
         has_changed.then_some(Self { version, sites })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stray_replicas_in_a_forbidden_cluster_are_removed_if_the_planner_asks() {
+        for wanted in [None, Some(0)] {
+            let facts = SiteFacts { wanted, running: Some(2), is_forbidden: true, ..SiteFacts::default() };
+            let sites = BTreeMap::from([("abroad".to_owned(), facts)]);
+            let worker = Worker { replicas: 2, safe_to_run_twice: true, sites };
+            let layout = Layout::next(None, &worker, 1, Rules::default()).unwrap();
+            assert_eq!(layout.sites["abroad"].count, wanted);
+        }
     }
 }

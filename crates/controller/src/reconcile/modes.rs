@@ -75,10 +75,11 @@ fn describe_unmanaged(input: &CycleInput, plan: &Plan, pool: PoolIx) -> Option<S
         return (!observed.fresh).then(|| format!("no current report: {name} last had {} ready", observed.ready));
     }
     let pods = observed.running.max(observed.ready);
-    let is_left = pods > 0 && plan.replicas_of(pool).is_none();
-    is_left.then(|| {
-        format!("forbidden pods: {name} has {pods}; proxies avoid them, and an alarm stays until you remove them")
-    })
+    let outcome = match plan.replicas_of(pool) {
+        Some(_) => "Tidegate scales them to zero",
+        None => "proxies avoid them, and an alarm stays until you remove them",
+    };
+    (pods > 0).then(|| format!("forbidden pods: {name} has {pods}; {outcome}"))
 }
 
 fn describe_write(input: &CycleInput, plan: &Plan, pool: PoolIx) -> Option<String> {

@@ -437,8 +437,21 @@ impl<'a> Sizer<'a> {
             && splits().all(|(class, group)| measured(group) || unused(class, group))
     }
 
-    /// Empties a pool that was scaled by the planner before residency came to forbid it (I6). Pods that someone else
-    /// starts there are left alone, and reported.
+    /// Whether a forbidden pool has replicas that the planner did not ask for, and may remove.
+    fn has_removable_strays(&self, pool: PoolIx) -> bool {
+        let q = self.cx.q;
+        let placement = q.fleet.placement_of(pool);
+        let observed = &self.supply(pool).observed;
+        // The count of a workload with volumes follows its volume order, or stays its owner's.
+        let has_volumes = placement.volumes.is_some() || observed.has_volume_claims;
+        let owns_count = placement.scaled_by != Scaler::Nobody && !has_volumes;
+        // After a restore, the country may turn out to be permitted.
+        let is_withheld = q.mask.withholds_pool(q.fleet, pool);
+        owns_count && !is_withheld && observed.fresh && observed.replicas > 0
+    }
+
+    /// Empties a pool that residency forbids (I6). The planner's own pods may first finish their requests. Those that
+    /// someone else has started get none, so they go at once.
     fn evict(&mut self, pool: PoolIx) {
         let q = self.cx.q;
         let observed = &self.supply(pool).observed;
@@ -448,10 +461,12 @@ impl<'a> Sizer<'a> {
         let worker = q.fleet.placement_of(pool).is_worker();
         // KEDA stays paused only while the plan asks for zero replicas, so its entry is never dropped.
         let keda = q.fleet.placement_of(pool).scaled_by == Scaler::Keda;
+        let has_strays = self.has_removable_strays(pool);
         let wanted = &mut self.wanted[pool.at()];
         match *wanted {
             Some(0) if !keda && observed.fresh && observed.replicas == 0 && observed.running == 0 => *wanted = None,
             Some(_) if worker || drained || q.now >= since + FORBIDDEN_GRACE => *wanted = Some(0),
+            None if has_strays => *wanted = Some(0),
             Some(_) | None => {}
         }
         let surplus_since = wanted.is_some_and(|count| count > 0).then_some(since);

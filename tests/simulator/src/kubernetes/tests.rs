@@ -358,6 +358,30 @@ fn stray_pods_in_a_forbidden_cluster_raise_an_alarm_and_get_no_traffic() {
 }
 
 #[test]
+fn stray_pods_in_a_forbidden_cluster_are_scaled_to_zero_each_time() {
+    let world = &mut settled(&[]).0;
+    for _ in 0..2 {
+        world.deployment("eu", "gcp-be").scale(5);
+        world.deployment("mailer", "gcp-be").scale(2);
+        world.run(10);
+        assert_eq!(world.replicas("eu")[3], 0);
+        assert_eq!(world.replicas("mailer")[3], 0);
+        assert_eq!(world.alarms(), "");
+    }
+}
+
+#[test]
+fn stray_pods_with_volume_claims_are_only_reported() {
+    let world = &mut settled(&[]).0;
+    let stray = world.deployment("eu", "gcp-be");
+    stray.has_volume_claims = true;
+    stray.scale(5);
+    world.run(30);
+    assert_eq!(world.replicas("eu")[3], 5);
+    assert!(world.alarms().contains("kubectl -n shop scale deployment eu --replicas=0"), "{}", world.alarms());
+}
+
+#[test]
 fn narrowing_moves_traffic_at_once_and_scales_to_zero() {
     let world = &mut settled(&[]).0;
     let clients_in_nl = ("area: europe, jurisdiction: DE", "area: europe, jurisdiction: NL");
