@@ -222,7 +222,7 @@ pub(crate) async fn services_on_one_fleet(clusters: [&Cluster; 2]) -> Result<()>
         bad_input::stale_term_writes_nothing(&fleet, clusters),
         bad_input::no_ready_pod_moves_nothing_while_probes_succeed(&fleet, clusters),
         moves::drain_and_restore_move_pods_and_a_worker(&fleet, clusters),
-        residency::stray_pods_get_an_alarm_and_no_traffic(&fleet, clusters),
+        residency::stray_pods_are_removed_and_get_no_traffic(&fleet, clusters),
         residency::narrowing_empties_the_cluster(&fleet, clusters),
     )?;
     fleet.check_journal().await

@@ -189,6 +189,13 @@ async fn pods_on_a_node_abroad_and_their_gateway_get_no_requests(
     let view = direct.until_problem(A, "forbidden", &["Deployment hybrid/api", "get no traffic", &node]).await?;
     ensure!(view.pools[A].addresses <= view.pools[A].replicas, "the far pod has an address: {view:?}");
     until_far_pod_answers(false).await?;
+    eventually(async || {
+        let page = pods.testbed.get("/metrics").await?;
+        let alarm = |line: &str| line.starts_with("tidegate_workload_problems{") && line.contains("kind=\"forbidden\"");
+        ensure!(page.lines().any(alarm) && page.contains("\ntidegate_cluster_api_age_milliseconds{"), "{page}");
+        Ok(())
+    })
+    .await?;
     behind.until_problem(A, "forbidden", &["Deployment behind/api", "gateway gets no traffic", &node]).await?;
     behind.until("the gateway is withdrawn", |view| view.pools[A].addresses == 0).await?;
     until_gateway_answers(false).await?;

@@ -4,31 +4,24 @@ use super::workload::{PODS, REACTION_TIME, Spec, requests};
 use super::{A, B, Fleet, Options};
 use crate::kubernetes::fixture::{Cluster, deployment, eventually, object};
 use anyhow::{Context, Result, ensure};
-use tidegate_api::PodPoolLine;
 
 const STRAY: Spec = Spec { permitted: "DE", ..Spec::named("strays") };
 const WIDE: Spec = Spec { share_max: 50, extra: "standby: 100 %", ..Spec::named("narrowed") };
 pub(super) const SPECS: &[Spec] = &[STRAY, WIDE];
 
-pub(super) async fn stray_pods_get_an_alarm_and_no_traffic(fleet: &Fleet, clusters: [&Cluster; 2]) -> Result<()> {
+pub(super) async fn stray_pods_are_removed_and_get_no_traffic(fleet: &Fleet, clusters: [&Cluster; 2]) -> Result<()> {
     let (workload, ns) = (fleet.workload(STRAY), clusters[B].existing(STRAY.name));
     workload.serve(clusters).await?;
     let load = workload.load();
     let forbidden = workload.deploy_with(clusters[B], &[deployment("api", 2)]).await?;
-    let fix = "kubectl -n strays scale deployment api --replicas=0";
-    workload.until_problem(B, "forbidden", &["Deployment strays/api has pods in NL", fix]).await?;
     eventually(async || {
-        let page = fleet.testbed.get("/metrics").await?;
-        let alarm = |line: &str| line.starts_with("tidegate_workload_problems{") && line.contains("kind=\"forbidden\"");
-        ensure!(page.lines().any(alarm) && page.contains("\ntidegate_cluster_api_age_milliseconds{"), "{page}");
+        let stray = ns.get("deployment/api").await?;
+        ensure!(stray["spec"]["replicas"] == 0, "{stray}");
         Ok(())
     })
     .await?;
-    workload.until("the stray pods are ready", |view| (view.pools[B].replicas, view.pools[B].ready) == (2, 2)).await?;
-    let untouched = |pool: &PodPoolLine| (pool.permitted, pool.wanted, pool.replicas) == (false, None, 2);
-    workload.holds(REACTION_TIME, "stray pods stay", |view| view.served_by(A) && untouched(&view.pools[B])).await?;
+    workload.holds(REACTION_TIME, "a keeps the traffic", |view| view.served_by(A)).await?;
     ensure!(requests(&forbidden) == 0);
-    ns.kubectl("scale deployment api --replicas=0").await?;
     workload.until_no_problem().await?;
     workload.expect_no_failure(load).await
 }

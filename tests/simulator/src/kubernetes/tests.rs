@@ -348,8 +348,11 @@ fn scale_down_stops_at_the_minimum_and_the_disruption_budget() {
 }
 
 #[test]
-fn stray_pods_in_a_forbidden_cluster_raise_an_alarm_and_get_no_traffic() {
-    let world = &mut settled(&[]).0;
+fn stray_pods_that_tidegate_does_not_scale_raise_an_alarm_and_get_no_traffic() {
+    let world = &mut fresh(&[(EU, "")]).0;
+    world.deployment("eu", "aws-de").scale(30);
+    world.deployment("eu", "azure-nl").scale(30);
+    world.run(200);
     world.deployment("eu", "gcp-be").scale(5);
     world.set_provider_down("aws", true);
     world.run(60);

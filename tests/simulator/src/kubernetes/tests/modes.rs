@@ -83,13 +83,14 @@ fn preview_names_first_writes_and_forbidden_pods() {
     let command = ReloadCommand { candidate, from, accept_gap: true, dry_run: true, ..ReloadCommand::default() };
     let preview = world.request(OperatorCommand::Reload(Box::new(command))).unwrap().messages.join("\n");
     assert!(preview.contains("first write: the replicas of shop/eu in"), "{preview}");
-    assert!(preview.contains("forbidden pods: shop/eu in gcp-be has 3"), "{preview}");
+    assert!(preview.contains("forbidden pods: shop/eu in gcp-be has 3; Tidegate scales them to zero"), "{preview}");
     assert!(world.published.is_none());
+    assert_eq!(world.replicas("eu")[3], 3);
+    assert!(world.alarms().contains("which residency forbids"));
 
     world.reconfigure(&[FAILOVER]).unwrap();
     world.run(60);
-    assert_eq!(world.replicas("eu")[3], 3);
-    assert!(world.alarms().contains("which residency forbids"));
+    assert_eq!(world.replicas("eu")[3], 0);
 }
 
 #[test]
