@@ -663,7 +663,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "Users of {{ $labels.name }} do not arrive at their new edge"
-          description: The requests that left one edge have not appeared at another, so the move is held at its present step.
+          description: The requests that left one edge have not appeared at another, so the move is undone and held.
           runbook: docs/runbooks/users-missing.md
       - alert: TidegateRequestsFail
         expr: tidegate_service_failing == 1

@@ -1519,7 +1519,7 @@ tests:
           - exp_labels: { instance: "s1", name: "eu.shop.example", severity: "page" }
             exp_annotations:
               summary: "Users of eu.shop.example do not arrive at their new edge"
-              description: "The requests that left one edge have not appeared at another, so the move is held at its present step."
+              description: "The requests that left one edge have not appeared at another, so the move is undone and held."
               runbook: 'docs/runbooks/users-missing.md'
   - name: TidegateRequestsFail fires
     interval: 5s

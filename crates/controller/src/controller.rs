@@ -179,7 +179,7 @@ impl Controller {
         if self.current.live.is_some() && !self.election.stopped {
             if let Some(fleet) = self.current.fleet() {
                 self.schedule.dirty |=
-                    self.observed.watch_entries(fleet, &self.current.state, &self.current.intents, now.mono);
+                    self.observed.watch_entries(fleet, &self.current.state, &self.current.intents, now);
             }
             if self.schedule.due(now)
                 && let Some(live) = &self.current.live
@@ -273,7 +273,7 @@ impl Controller {
             failing_sites: self.observed.failing_sites.all(),
             entries: Arc::clone(&self.observed.entries.names),
             edge_rates: Arc::clone(&self.observed.entries.rates),
-            missing_users: self.observed.entries.arrivals.missing(),
+            missing_users: self.observed.entries.arrivals.missing(&live.fleet, self.current.state.plan.as_ref()),
             awaited_names: self.observed.entries.arrivals.awaited_names(),
             requests: self.observed.errors.totals,
             drill_requests: Arc::clone(&self.observed.errors.by_region),

@@ -1,6 +1,7 @@
 //! The part of a plan that sends clients to edges.
 
 use crate::ids::{ClassIx, DnsNameIx, EdgeIx, GroupIx};
+use crate::time::Wall;
 use crate::units::{Bps, MilliRps};
 
 /// Where each DNS name leads. Empty in a fleet without edges.
@@ -16,6 +17,24 @@ pub struct DnsPlan {
     /// The demand planned for groups that have taken over or lost clients. It replaces their own. Sorted by class and
     /// group.
     pub demand: Vec<PlannedDemand>,
+    /// The names that take no step, because their last one locked users out. Sorted by name.
+    pub lockouts: Vec<Lockout>,
+}
+
+/// A move of a DNS name whose users did not arrive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lockout {
+    pub name: DnsNameIx,
+    /// The edges that the users left, as they were before the move.
+    pub sources: Vec<EdgeShare>,
+    /// The edges at which they should have arrived, as they were before the move.
+    pub receivers: Vec<EdgeShare>,
+    /// When they were found missing.
+    pub at: Wall,
+    /// The requests that all the name's edges served before the move.
+    pub before: MilliRps,
+    /// The same, when the users were found missing.
+    pub after: MilliRps,
 }
 
 /// The edges of one DNS name.
@@ -32,7 +51,7 @@ pub struct EdgeShare {
     pub edge: EdgeIx,
     pub status: EdgeStatus,
     /// Always zero if the edge is forbidden. An edge with another unusable status has a share while a drain is in
-    /// progress, while safety moves are paused, or if the name has no usable edge.
+    /// progress or held, while safety moves are paused, or if the name has no usable edge.
     pub share: Bps,
 }
 
@@ -96,6 +115,18 @@ impl NamePlan {
     }
 }
 
+impl Lockout {
+    #[must_use]
+    pub fn source(&self, edge: EdgeIx) -> Option<&EdgeShare> {
+        self.sources.iter().find(|share| share.edge == edge)
+    }
+
+    #[must_use]
+    pub fn receiver(&self, edge: EdgeIx) -> Option<&EdgeShare> {
+        self.receivers.iter().find(|share| share.edge == edge)
+    }
+}
+
 impl DnsPlan {
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -105,5 +136,10 @@ impl DnsPlan {
     #[must_use]
     pub fn name(&self, name: DnsNameIx) -> Option<&NamePlan> {
         self.names.iter().find(|plan| plan.name == name)
+    }
+
+    #[must_use]
+    pub fn lockout(&self, name: DnsNameIx) -> Option<&Lockout> {
+        self.lockouts.iter().find(|lockout| lockout.name == name)
     }
 }

@@ -68,7 +68,7 @@ pub use database::{
     FencedBy, LossBound, Lsn, PrimarySample, SyncMode, WalPosition,
 };
 pub use database_ids::{Epoch, EpochStamp, Incarnation, MemberId, MemberSet};
-pub use dns_plan::{DnsPlan, EdgeShare, EdgeStatus, NamePlan, PlannedDemand};
+pub use dns_plan::{DnsPlan, EdgeShare, EdgeStatus, Lockout, NamePlan, PlannedDemand};
 pub use economics::{Budget, CarbonMethod, Economics, GB, InstancePool, PriceTier, Tariff, Workload};
 pub use entry_finding::EntryFinding;
 pub use fleet::ingress::{

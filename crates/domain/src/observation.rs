@@ -1,5 +1,6 @@
 //! Observations from probers and edges, with their source and arrival time.
 
+use crate::dns_plan::Lockout;
 use crate::fleet::Fleet;
 use crate::ids::{ClassIx, DnsNameIx, EdgeIx, EndpointIx, GroupIx, RegionIx, Revision, ServiceIx, VantageIx};
 use crate::intent::Scope;
@@ -367,6 +368,10 @@ pub struct EntryView {
     pub unreached: Vec<UnreachedEdge>,
     /// The location of a drill that this cycle aborts. Its traffic returns in one step.
     pub aborted_drill: Option<Scope>,
+    /// The drains and failbacks whose users are missing, and which the active plan does not hold yet.
+    pub lockouts: Vec<Lockout>,
+    /// The names whose lockout in the active plan has turned out to be a fall in demand.
+    pub refuted_lockouts: Vec<DnsNameIx>,
 }
 
 /// Whether an edge can serve a name.

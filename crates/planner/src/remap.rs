@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use tidegate_domain::{
     ApiImpairment, Bps, ClassIx, ClassSplit, CostAccount, CostState, CutOffProber, Departure, Detour, DisplacedShare,
     Diversion, DnsNameIx, DnsPlan, EdgeIx, EdgeShare, EdgeState, EdgeStatus, EndpointIx, Fleet, FollowedFailure,
-    GroupIx, HomeRegion, Layout, LowVisibility, LoweredWeight, Mono, MoveHistory, NamePlan, NameStep, Outlier,
+    GroupIx, HomeRegion, Layout, Lockout, LowVisibility, LoweredWeight, Mono, MoveHistory, NamePlan, NameStep, Outlier,
     Partition, PassiveFailure, PathFailure, PathFrom, Plan, PlannedDemand, PlannerState, PoolIx, ProviderIx, Ramp,
     RegionIx, Replicas, Reversal, Savings, ServiceIx, Serving, SharedSlowdown, ShortFault, SuspectedPath, VantageIx,
     Weight, WeightSnapshot, apportion,
@@ -375,13 +375,27 @@ fn dns_plan(indexes: &IndexMap, new: &Fleet, old: &DnsPlan) -> DnsPlan {
     };
     let mut demand: Vec<PlannedDemand> = old.demand.iter().filter_map(entry).collect();
     demand.sort_by_key(|entry| (entry.class, entry.group));
+    let mut lockouts: Vec<Lockout> = old.lockouts.iter().filter_map(|held| lockout(indexes, held)).collect();
+    lockouts.sort_by_key(|held| held.name);
     let target = |target: &u32| Some(lookup(&indexes.edge_targets, *target as usize)? as u32);
     DnsPlan {
         names,
         excluded_targets: sorted(&old.excluded_targets, target),
         recycling: sorted(&old.recycling, |edge| lookup(&indexes.edges, edge.at())),
         demand,
+        lockouts,
     }
+}
+
+/// Returns `None` if the name was removed. If all its sources or all its receivers were, the next cycle ends the hold.
+fn lockout(indexes: &IndexMap, old: &Lockout) -> Option<Lockout> {
+    let share = |share: &EdgeShare| Some(EdgeShare { edge: lookup(&indexes.edges, share.edge.at())?, ..*share });
+    Some(Lockout {
+        name: lookup(&indexes.dns_names, old.name.at())?,
+        sources: old.sources.iter().filter_map(share).collect(),
+        receivers: old.receivers.iter().filter_map(share).collect(),
+        ..*old
+    })
 }
 
 /// An edge that the name has gained starts without a share. Returns `None` if the name, or every edge that had a share,

@@ -38,13 +38,12 @@ pub(super) fn add(board: &mut Board, inputs: &Inputs<'_>) {
         }
     }
     for missing in &inputs.model.missing_users {
-        let next =
-            "Check that the edge's firewall admits users. If it does not, restore the drained edge, or drain this one.";
+        let next = "Check that the edge's firewall admits users. Then restore that edge to try the move again.";
         let symptom = Symptom::of(&Condition::failed(Kind::UsersMissing, missing.to_string()))
             .covers(Kind::UsersMissing)
             .about(ReferenceKind::DnsName, &missing.name)
             .impact("Users who are sent there may get no response. No proxy sees them, so no error is counted.")
-            .response("Tidegate sends no more users there, and ends a drill.")
+            .response("Tidegate ends a drill. It undoes any other move while the old edge works, and holds it.")
             .next_step(next, format!("tidegate explain name {}", missing.name));
         board.add(symptom);
     }

@@ -11,18 +11,22 @@
 //!
 //! A fall that chance may still explain delays the next step for up to two minutes.
 //!
+//! Missing users end a drill. Any other move is reported as a [`Lockout`], which the planner undoes and keeps in the plan.
+//!
 //! The hold has these limits:
 //!
 //! - With little traffic, steps that are smaller or quicker than the defaults may hold only at the second.
-//! - A real fall in demand during a step can look like missing users. Such a hold ends after two minutes if the
-//!   receivers have their share, or if a quarter of their own users left in that time too. The next step is then judged
-//!   again. A later change of demand ends no hold, because demand drifts all day, also during a real lockout.
-//! - Only the servers' memory has a hold. If all of them restart, the move takes its next step and is judged again.
+//! - A real fall in demand during a step can look like missing users. Two minutes after the return, the lockout is
+//!   refuted if a quarter of the receivers' own users left too, or if some users did arrive and the return brought none
+//!   back. The move then starts again. A later change of demand refutes nothing, because demand drifts all day.
+//! - Only the servers' memory has the rates for that. If all of them restart, the hold waits for an operator.
 
 use crate::observe::edge_rates::{NameRates, RateHistory};
+use crate::protocol::input::Now;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Bps, DnsName, DnsNameIx, Drain, EdgeIx, EdgeStatus, Fleet, Millis, Mono, NamePlan, Plan, UnreachedEdge,
+    Bps, DnsName, DnsNameIx, Drain, EdgeIx, EdgeShare, EdgeStatus, Fleet, Lockout, MilliRps, Millis, Mono, NamePlan,
+    Plan, UnreachedEdge, Wall,
 };
 
 /// The seconds before a move with which it is compared.
@@ -56,6 +60,18 @@ pub struct MissingUsers {
     pub after_milli_rps: u64,
 }
 
+impl MissingUsers {
+    fn of(fleet: &Fleet, lockout: &Lockout) -> Self {
+        let group = |share: &EdgeShare| fleet.ingress.edges[share.edge.at()].group.to_string();
+        Self {
+            name: fleet.ingress.names[lockout.name.at()].name.clone(),
+            receivers: lockout.receivers.iter().map(group).collect(),
+            before_milli_rps: lockout.before.0,
+            after_milli_rps: lockout.after.0,
+        }
+    }
+}
+
 impl std::fmt::Display for MissingUsers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let before = self.before_milli_rps as f64 / 1_000.0;
@@ -70,6 +86,8 @@ impl std::fmt::Display for MissingUsers {
 struct Move {
     sources: BTreeSet<EdgeIx>,
     receivers: BTreeSet<EdgeIx>,
+    /// The name's edges before the first step.
+    earlier: Vec<EdgeShare>,
     /// The share that has moved, from 0 to 1.
     moved: f64,
     baseline: Vec<NameRates>,
@@ -81,6 +99,18 @@ struct Move {
     is_doubtful: bool,
     /// The receivers' own users left while the move was watched. The step cannot have caused that.
     has_demand_fallen: bool,
+    /// The receivers have had more requests than before, so they admit at least some of the users.
+    has_gained: bool,
+}
+
+/// Whether the plan has a lockout for a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+enum Hold {
+    #[default]
+    Absent,
+    Active,
+    /// It has one, but the requests have shown that demand had fallen.
+    Refuted,
 }
 
 /// How the requests at a move's receivers differ from the baseline.
@@ -125,9 +155,12 @@ impl DrillWait {
 
 #[derive(Debug, Default)]
 struct WatchedName {
-    shares: BTreeMap<EdgeIx, Bps>,
+    shares: Vec<EdgeShare>,
     moving: Option<Move>,
     missing: Option<MissingUsers>,
+    /// When the users of `moving` were found missing.
+    missing_since: Wall,
+    hold: Hold,
     drill_wait: Option<DrillWait>,
     /// The last move whose users were missing. Its fall must not count as usual in the baseline of a second attempt.
     failed: Option<Move>,
@@ -150,11 +183,12 @@ impl Arrivals {
     }
 
     /// Call this once for each sample.
-    pub(crate) fn update(&mut self, fleet: &Fleet, plan: &Plan, drill: Option<&Drain>, rates: &RateHistory, now: Mono) {
+    pub(crate) fn update(&mut self, fleet: &Fleet, plan: &Plan, drill: Option<&Drain>, rates: &RateHistory, now: Now) {
         for planned in &plan.dns.names {
             let name = &fleet.ingress.names[planned.name.at()];
             let watched = self.names.entry(name.name.clone()).or_default();
-            watched.follow_plan(planned, || rates.of_name(fleet, name), now, now + name.follow_time());
+            watched.follow_hold(plan.dns.lockout(planned.name).is_some());
+            watched.follow_plan(planned, || rates.of_name(fleet, name), now.mono, now.mono + name.follow_time());
             let drill = drill.filter(|drill| name.edges().any(|edge| drill.covers_edge(fleet, planned.name, edge)));
             watched.drill_wait.take_if(|wait| drill.is_none_or(|drill| drill.id != wait.drill));
             if let Some(drill) = drill {
@@ -174,8 +208,24 @@ impl Arrivals {
         }
     }
 
-    pub(crate) fn missing(&self) -> Vec<MissingUsers> {
-        self.names.values().filter_map(|name| name.missing.clone()).collect()
+    /// The lockouts that `plan` holds, and the other falls that this server sees. Sorted by name.
+    pub(crate) fn missing(&self, fleet: &Fleet, plan: Option<&Plan>) -> Vec<MissingUsers> {
+        let held = plan.into_iter().flat_map(|plan| &plan.dns.lockouts);
+        let mut all: Vec<MissingUsers> = held.map(|lockout| MissingUsers::of(fleet, lockout)).collect();
+        all.extend(self.names.values().filter_map(|name| name.missing.clone()));
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all.dedup_by(|a, b| a.name == b.name);
+        all
+    }
+
+    /// The moves that the planner has yet to undo.
+    pub(crate) fn lockouts(&self, fleet: &Fleet) -> Vec<Lockout> {
+        self.names.iter().filter_map(|(name, watched)| watched.lockout(fleet.ingress.name(name)?)).collect()
+    }
+
+    pub(crate) fn refuted_lockouts(&self, fleet: &Fleet) -> Vec<DnsNameIx> {
+        let refuted = self.names.iter().filter(|(_, watched)| watched.hold == Hold::Refuted);
+        refuted.filter_map(|(name, _)| fleet.ingress.name(name)).collect()
     }
 
     /// The names whose users the running drill has not seen at other edges.
@@ -200,20 +250,49 @@ impl Arrivals {
 }
 
 impl WatchedName {
+    fn lockout(&self, name: DnsNameIx) -> Option<Lockout> {
+        // A drill returns its users by ending.
+        if self.hold != Hold::Absent || self.drill_wait.is_some() {
+            return None;
+        }
+        let moving = self.moving.as_ref()?;
+        let missing = self.missing.as_ref()?;
+        Some(Lockout {
+            name,
+            sources: moving.earlier_shares(&moving.sources),
+            receivers: moving.earlier_shares(&moving.receivers),
+            at: self.missing_since,
+            before: MilliRps(missing.before_milli_rps),
+            after: MilliRps(missing.after_milli_rps),
+        })
+    }
+
+    fn follow_hold(&mut self, is_held: bool) {
+        if is_held && self.hold == Hold::Absent {
+            self.hold = Hold::Active;
+        } else if !is_held && self.hold != Hold::Absent {
+            self.hold = Hold::Absent;
+            self.missing = None;
+            self.failed = self.moving.take();
+        }
+    }
+
     fn follow_plan(&mut self, planned: &NamePlan, history: impl Fn() -> Vec<NameRates>, now: Mono, due: Mono) {
         let mut step = Move {
             sources: BTreeSet::new(),
             receivers: BTreeSet::new(),
+            earlier: std::mem::replace(&mut self.shares, planned.edges.clone()),
             moved: 0.0,
             baseline: Vec::new(),
             age: 0,
             is_doubtful: false,
             has_demand_fallen: false,
+            has_gained: false,
             due,
         };
         let mut is_forced = false;
         for share in &planned.edges {
-            let before = self.shares.insert(share.edge, share.share).unwrap_or(share.share);
+            let before = step.earlier.iter().find(|old| old.edge == share.edge).map_or(share.share, |old| old.share);
             if share.share < before {
                 step.sources.insert(share.edge);
                 step.moved += f64::from(before.get() - share.share.get()) / 10_000.0;
@@ -224,6 +303,13 @@ impl WatchedName {
             }
         }
         if step.sources.is_empty() || step.receivers.is_empty() {
+            return;
+        }
+        if self.hold != Hold::Absent {
+            // The return is no move of its own. It shows whether the held one caused the fall.
+            if let Some(moving) = &mut self.moving {
+                moving.due = due;
+            }
             return;
         }
         match &mut self.moving {
@@ -256,27 +342,42 @@ impl WatchedName {
         samples
     }
 
-    fn check_move(&mut self, fleet: &Fleet, name: &DnsName, history: &[NameRates], now: Mono) {
+    fn check_move(&mut self, fleet: &Fleet, name: &DnsName, history: &[NameRates], now: Now) {
         let Some(moving) = &mut self.moving else { return };
         moving.age += 1;
         let since = &history[..moving.age.min(history.len())];
-        let is_over = now > moving.due + WATCH_TIME;
+        let is_over = now.mono > moving.due + WATCH_TIME;
         let demand = moving.demand(since);
         moving.has_demand_fallen |= !is_over && demand == Demand::Lower;
+        moving.has_gained |= moving.receivers_gain(since);
+        // Clients that keep their connections never follow a step, so the receivers may never get their share. A hold
+        // that a fall in demand caused would then last for ever.
+        let was_demand = moving.has_demand_fallen && demand != Demand::Unclear;
+        if self.hold != Hold::Absent {
+            if is_over {
+                let was_harmless = self.missing.as_ref().is_some_and(|missing| moving.was_harmless(since, missing));
+                if was_demand || was_harmless {
+                    self.hold = Hold::Refuted;
+                }
+                self.moving = None;
+                self.missing = None;
+            }
+            return;
+        }
         // A drill finds a lockout sooner by its next step, and then returns.
         moving.is_doubtful = self.drill_wait.is_none() && !is_over && moving.may_have_lost_users(since);
         let is_silent = self.drill_wait.is_some() && mean_at(since, &moving.receivers) <= 0.0;
         let mut falls = falls(&moving.baseline, since, if is_silent { SILENT_DEVIATIONS } else { DEVIATIONS });
         if !is_over && let Some(recent) = falls.find(|recent| moving.explains(recent)) {
-            self.missing.get_or_insert_with(|| missing_users(fleet, name, &moving.receivers, &moving.baseline, recent));
+            if self.missing.is_none() {
+                self.missing = Some(missing_users(fleet, name, &moving.receivers, &moving.baseline, recent));
+                self.missing_since = now.wall;
+            }
             return;
         }
         drop(falls);
         // Requests also recover when a shared resolver happens to draw the old edge, so only arrivals end a hold.
-        let has_arrived = now >= moving.due && moving.has_arrived(since, is_over);
-        // Clients that keep their connections never follow a step, so the receivers may never get their share. A hold
-        // that a fall in demand caused would then last for ever.
-        let was_demand = moving.has_demand_fallen && demand != Demand::Unclear;
+        let has_arrived = now.mono >= moving.due && moving.has_arrived(since, is_over);
         if has_arrived || (is_over && (self.missing.is_none() || was_demand)) {
             self.moving = None;
             self.missing = None;
@@ -294,6 +395,28 @@ impl WatchedName {
 }
 
 impl Move {
+    fn earlier_shares(&self, edges: &BTreeSet<EdgeIx>) -> Vec<EdgeShare> {
+        self.earlier.iter().filter(|share| edges.contains(&share.edge)).copied().collect()
+    }
+
+    /// Whether the receivers have more requests than in the baseline, and more than chance explains.
+    fn receivers_gain(&self, since: &[NameRates]) -> bool {
+        let earlier = mean_at(&self.baseline, &self.receivers);
+        WINDOWS.iter().filter_map(|seconds| since.get(..*seconds)).any(|recent| {
+            let gain = mean_at(recent, &self.receivers) - earlier;
+            let variance = earlier * (1.0 / recent.len() as f64 + 1.0 / self.baseline.len() as f64);
+            gain > DEVIATIONS * variance.sqrt() && gain * recent.len() as f64 >= REQUESTS_MIN
+        })
+    }
+
+    /// Whether the receivers admitted users, and most of the `missing` ones stayed away although the move was undone.
+    /// The second alone proves nothing, because users who are locked out may give up.
+    fn was_harmless(&self, since: &[NameRates], missing: &MissingUsers) -> bool {
+        let Some(recent) = since.get(..WINDOWS[2]) else { return false };
+        let halfway = missing.before_milli_rps.midpoint(missing.after_milli_rps) as f64 / 1_000.0;
+        self.has_gained && total(recent) <= halfway && has_fallen(&self.baseline, recent, DEVIATIONS)
+    }
+
     fn may_have_lost_users(&self, since: &[NameRates]) -> bool {
         let recent = &since[..WINDOWS[2].min(since.len())];
         let missing = total(&self.baseline) - total(recent);

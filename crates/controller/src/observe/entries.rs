@@ -172,6 +172,12 @@ impl Entries {
                 verdicts.extend(own);
             }
         }
-        EntryView { verdicts, unreached: self.arrivals.unreached(fleet), aborted_drill: None }
+        EntryView {
+            verdicts,
+            unreached: self.arrivals.unreached(fleet),
+            aborted_drill: None,
+            lockouts: self.arrivals.lockouts(fleet),
+            refuted_lockouts: self.arrivals.refuted_lockouts(fleet),
+        }
     }
 }

@@ -91,7 +91,14 @@ impl Observers {
     }
 
     /// Samples the edges' rates and judges the ways in, if that is due. Returns whether a cycle is needed at once.
-    pub(crate) fn watch_entries(&mut self, fleet: &Fleet, state: &PlannerState, intents: &Intents, now: Mono) -> bool {
+    pub(crate) fn watch_entries(
+        &mut self,
+        fleet: &Fleet,
+        state: &PlannerState,
+        intents: &Intents,
+        clocks: Now,
+    ) -> bool {
+        let now = clocks.mono;
         let entries = &mut self.entries;
         let is_sample_due = now >= entries.next_sample;
         let has_names = !fleet.ingress.names.is_empty() || !entries.names.is_empty();
@@ -105,7 +112,7 @@ impl Observers {
             Arc::make_mut(&mut entries.rates).push(self.loads.edge_rates(fleet, now), now);
             if let Some(plan) = &state.plan {
                 let drill = intents.drains.iter().find(|drain| drain.drill);
-                entries.arrivals.update(fleet, plan, drill, &entries.rates, now);
+                entries.arrivals.update(fleet, plan, drill, &entries.rates, clocks);
             }
         }
         entries.judge(fleet, state, &self.reports.newest, now);

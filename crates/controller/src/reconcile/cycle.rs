@@ -31,7 +31,9 @@ impl Urgency {
         let moves = &output.report.moves;
         let is_voluntary = only_scales_down(input, output) || only_shifts_names(input, output);
         let observation_driven = moves.is_empty() && change.intents.is_none() && !is_voluntary;
-        let has_safety_move = moves.iter().any(|m| m.kind == MoveKind::Safety) || withdraws_an_edge(input, output);
+        let has_safety_move = moves.iter().any(|m| m.kind == MoveKind::Safety)
+            || withdraws_an_edge(input, output)
+            || undoes_a_lockout(input, output);
         let urgent = unpublished || observation_driven || has_safety_move;
         // Another cell may be waiting for quota from this one to make a safety move, and gets only stored answers. So a
         // change of the cell's state may use the reserve too.
@@ -73,6 +75,12 @@ fn withdraws_an_edge(input: &CycleInput, output: &CycleOutput) -> bool {
         name.edges.iter().any(|after| old_name.edge(after.edge).is_some_and(|before| is_withdrawn(before, after)))
     });
     excludes_address || withdraws_edge
+}
+
+/// Whether the new plan is the first to return the users that a step has locked out.
+fn undoes_a_lockout(input: &CycleInput, output: &CycleOutput) -> bool {
+    let (Some(old), Some(new)) = (&input.state.plan, &output.state.plan) else { return false };
+    new.dns.lockouts.iter().any(|lockout| old.dns.lockout(lockout.name).is_none())
 }
 
 /// Keeps the output's observations but restores the previous weights.

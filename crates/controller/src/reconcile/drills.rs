@@ -232,7 +232,10 @@ fn ends_drills(alarm: &Alarm) -> bool {
 fn lockout(cx: Context) -> Option<String> {
     let entries = &cx.observed.entries;
     let mut failures = entries.names.iter().flat_map(|(name, entry)| entry.failure_messages(name));
-    failures.next().or_else(|| entries.arrivals.missing().first().map(ToString::to_string))
+    failures.next().or_else(|| {
+        let missing = entries.arrivals.missing(cx.current.fleet()?, cx.current.state.plan.as_ref());
+        missing.first().map(ToString::to_string)
+    })
 }
 
 /// The change that ends a running drill, if an outage has begun, errors have risen or its time is up.

@@ -73,6 +73,8 @@ impl Context<'_> {
                 view.endpoints.clear();
                 view.needed_outliers.clear();
                 view.entries = self.observed.entries.view(&new.fleet, now.mono);
+                // A lockout names edges by the old fleet's indexes. If those still hold, the next cycle adopts it.
+                view.entries.lockouts.clear();
                 view.pods = self.observed.clusters.view(&new.fleet, now.mono);
                 (new.clone(), tidegate_planner::remap_state(&old.fleet, &self.current.state, &new.fleet))
             }

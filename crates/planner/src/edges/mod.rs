@@ -2,15 +2,16 @@
 //!
 //! This step runs before the weights are planned, so that one plan both withdraws an edge and makes space for its
 //! clients. `status` and `entries` say which edges a name can use. `shares` leaves dead and forbidden ones at once, and `steps` paces
-//! drains and failback, which `fit` holds back until the receivers are ready. `flows` and `demand` turn the shares into
-//! demand, and `answers` lists the addresses to omit and the edges whose clients must reconnect. `outlook`
-//! gives the demand for which standby pods and quotas are kept.
+//! drains and failback, which `fit` holds back until the receivers are ready. `lockouts` undoes a step whose users
+//! do not arrive. `flows` and `demand` turn the shares into demand, and `answers` lists the addresses to omit and the
+//! edges whose clients must reconnect. `outlook` gives the demand for which standby pods and quotas are kept.
 
 mod answers;
 mod demand;
 mod entries;
 mod fit;
 mod flows;
+mod lockouts;
 pub(crate) mod outlook;
 mod shares;
 mod status;
@@ -22,7 +23,8 @@ use shares::Edges;
 use std::collections::{BTreeMap, BTreeSet};
 use steps::Pacing;
 use tidegate_domain::{
-    Alarm, Bps, ClassIx, CycleOutput, DnsPlan, EdgeStatus, GroupIx, Health, MilliRps, NamePlan, PlannedDemand, Serving,
+    Alarm, Bps, ClassIx, CycleOutput, DnsPlan, EdgeStatus, GroupIx, Health, Lockout, MilliRps, NamePlan, PlannedDemand,
+    Serving,
 };
 
 /// Plans the weights for the demand in a query.
@@ -61,7 +63,8 @@ pub(crate) fn plan(q: PlanQuery, plan_weights: PlanWeights) -> Traffic {
     for name in &mut names {
         edges.leave_unusable(name);
     }
-    let pacing = steps::take(q, &edges, &model, &mut names, plan_weights);
+    let lockouts = lockouts::undo(q, &edges, &mut names);
+    let pacing = steps::take(q, &edges, &model, &mut names, &lockouts, plan_weights);
 
     // A class keeps its entries until the measurements have caught up with the last move.
     let settling = pacing.settling_classes(q);
@@ -77,7 +80,7 @@ pub(crate) fn plan(q: PlanQuery, plan_weights: PlanWeights) -> Traffic {
     for estimate in estimates.iter().filter(|estimate| settling.contains(&estimate.demand.class)) {
         clients.expected_load.insert((estimate.demand.class, estimate.demand.group), estimate.expected_load);
     }
-    finish(q, &edges, names, pacing, &mut traffic);
+    finish(q, &edges, names, lockouts, pacing, &mut traffic);
     traffic
 }
 
@@ -123,7 +126,14 @@ fn plan_with_arrivals(
 }
 
 /// Writes the names into the plan, with their alarms, waits and wake time.
-fn finish(q: PlanQuery, edges: &Edges, names: Vec<NamePlan>, pacing: Pacing, traffic: &mut Traffic) {
+fn finish(
+    q: PlanQuery,
+    edges: &Edges,
+    names: Vec<NamePlan>,
+    lockouts: Vec<Lockout>,
+    pacing: Pacing,
+    traffic: &mut Traffic,
+) {
     let output = &mut traffic.output;
     output.report.alarms.extend(alarms(edges, &names));
     output.report.alarms.sort();
@@ -132,9 +142,10 @@ fn finish(q: PlanQuery, edges: &Edges, names: Vec<NamePlan>, pacing: Pacing, tra
         recycling: answers::recycling(q, &names, &pacing),
         demand: traffic.clients.demand.clone(),
         names,
+        lockouts,
     };
     for name in &mut dns.names {
-        status::delay_returns(q, edges, name);
+        status::delay_returns(q, edges, name, &dns.lockouts);
     }
     let mut wakes = pacing.wakes.clone();
     if !dns.demand.is_empty() || !dns.recycling.is_empty() {

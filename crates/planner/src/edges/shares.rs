@@ -164,6 +164,15 @@ fn fill(name: &mut NamePlan, goal: &NamePlan) {
     }
 }
 
+/// Moves as much as possible from the edges with a `surplus` to those with a `deficit`. Both are in basis points, by edge.
+pub(super) fn transfer(name: &mut NamePlan, surplus: &[u64], deficit: &[u64]) {
+    let losses = take(deficit.iter().sum(), surplus);
+    let gains = take(surplus.iter().sum(), deficit);
+    for (index, share) in name.edges.iter_mut().enumerate() {
+        share.share = Bps::clamped(u64::from(share.share.get()) + gains[index] - losses[index]);
+    }
+}
+
 /// By edge: the basis points that it has in `one` beyond those in `other`.
 pub(super) fn excess(one: &NamePlan, other: &NamePlan) -> Vec<u64> {
     let pairs = one.edges.iter().zip(&other.edges);

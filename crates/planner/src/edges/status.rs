@@ -3,7 +3,7 @@
 use super::shares::Edges;
 use crate::context::{LocationStatus, PlanQuery, PlanningContext};
 use std::collections::BTreeSet;
-use tidegate_domain::{Bps, ClassIx, DnsNameIx, EdgeIx, EdgeShare, EdgeStatus, Health, NamePlan};
+use tidegate_domain::{Bps, ClassIx, DnsNameIx, EdgeIx, EdgeShare, EdgeStatus, Health, Lockout, NamePlan};
 
 /// Every name with the current status of its edges, and with the shares that they have in the active plan.
 pub(super) fn names(q: PlanQuery, edges: &Edges) -> Vec<NamePlan> {
@@ -34,18 +34,23 @@ pub(super) fn names(q: PlanQuery, edges: &Edges) -> Vec<NamePlan> {
 }
 
 /// A DNS provider gives out every usable edge, with or without a share. For a name that one serves, an edge that has
-/// recovered or been restored therefore keeps its earlier status until its step is taken.
-pub(super) fn delay_returns(q: PlanQuery, edges: &Edges, name: &mut NamePlan) {
+/// recovered or been restored therefore keeps its earlier status until its step is taken. It gets that status again
+/// if the step is undone.
+pub(super) fn delay_returns(q: PlanQuery, edges: &Edges, name: &mut NamePlan, lockouts: &[Lockout]) {
     let active = q.state.plan.as_ref().and_then(|plan| plan.dns.name(name.name));
     let is_served = name.edges.iter().any(|share| share.status == EdgeStatus::Usable && share.share > Bps::ZERO);
     if q.fleet.ingress.zone_of(name.name).is_some() || !is_served {
         return;
     }
     let goal = edges.goal(name);
+    let lockout = lockouts.iter().find(|lockout| lockout.name == goal.name);
     for (share, wanted) in name.edges.iter_mut().zip(&goal.edges) {
-        let Some(before) = active.and_then(|active| active.edge(share.edge)) else { continue };
+        let last_planned = active.and_then(|active| active.edge(share.edge));
+        let before_step = lockout.and_then(|lockout| lockout.receiver(share.edge));
+        let mut earlier = last_planned.into_iter().chain(before_step);
+        let withdrawn = earlier.find(|before| matches!(before.status, EdgeStatus::Down | EdgeStatus::Drained));
         let is_waiting = share.share == Bps::ZERO && wanted.share > Bps::ZERO;
-        if is_waiting && matches!(before.status, EdgeStatus::Down | EdgeStatus::Drained) {
+        if is_waiting && let Some(before) = withdrawn {
             share.status = before.status;
         }
     }

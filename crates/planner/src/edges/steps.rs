@@ -4,7 +4,8 @@
 //! A name that a DNS provider serves moves in one step, and a returning edge keeps its status until then. Steps wait
 //! for freeze windows, pauses and an impaired provider API, but failback has no dwell time. A step also waits until the
 //! receivers' pods are ready and nothing more would be shed. Tidegate starts those pods first. A move holds while the
-//! users of the last step are missing. A name's `providerDelay` is always added to its TTL.
+//! users of the last step may be missing, and once `lockouts` has undone it. A name's `providerDelay` is always added
+//! to its TTL.
 //!
 //! An edge that loses a share asks its clients to reconnect. It stops 45 s after the TTL has passed, unless it is
 //! withdrawn from all its names.
@@ -16,7 +17,7 @@ use crate::context::pauses::{Blocker, paused, steps_paused};
 use crate::context::{PlanQuery, PlanningContext};
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    Bps, ClassIx, DnsNameIx, EdgeIx, EdgeStatus, Millis, Mono, MoveKind, NamePlan, NameStep, NameWait, Reason,
+    Bps, ClassIx, DnsNameIx, EdgeIx, EdgeStatus, Lockout, Millis, Mono, MoveKind, NamePlan, NameStep, NameWait, Reason,
     UnreachedEdge,
 };
 
@@ -71,6 +72,7 @@ pub(super) fn take(
     edges: &Edges,
     model: &DemandModel,
     names: &mut [NamePlan],
+    lockouts: &[Lockout],
     plan_weights: PlanWeights,
 ) -> Pacing {
     let mut pacing = Pacing {
@@ -89,7 +91,7 @@ pub(super) fn take(
         if goal == name {
             continue;
         }
-        if let Some(blocker) = hold(&cx, edges, name, goal) {
+        if let Some(blocker) = lockout_blocker(q, lockouts, name.name).or_else(|| hold(&cx, edges, name, goal)) {
             pacing.goal[name.name.at()] = name.clone();
             pacing.wait(name.name, blocker);
         } else if let Some(blocker) = pacing.settle_blocker(q, name.name) {
@@ -143,6 +145,13 @@ fn last_change(q: PlanQuery, name: &NamePlan) -> Mono {
         Some(step) if is_unchanged => step.at,
         Some(_) | None => q.now,
     }
+}
+
+fn lockout_blocker(q: PlanQuery, lockouts: &[Lockout], name: DnsNameIx) -> Option<Blocker> {
+    let receiver = lockouts.iter().find(|lockout| lockout.name == name)?.receivers.first()?;
+    let group = &q.fleet.ingress.edges[receiver.edge.at()].group;
+    let rule = format!("the users of its last step did not arrive at {group}; restore group:{group} to try again");
+    Some(Blocker { reason: Reason::Assertion { rule }, until: None })
 }
 
 /// The pause, freeze window or lack of evidence that keeps the name from moving towards `goal`.

@@ -3,7 +3,8 @@
 use super::{Lint, LintRule};
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Bps, ClassIx, CycleOutput, DnsNameIx, Drain, EdgeIx, EdgeShare, EdgeStatus, Health, NamePlan, PathFrom, Scope,
+    Bps, ClassIx, CycleOutput, DnsNameIx, Drain, EdgeIx, EdgeShare, EdgeStatus, Health, Lockout, NamePlan, PathFrom,
+    Scope,
 };
 
 pub(super) fn check(lint: &mut Lint, output: &CycleOutput) {
@@ -99,6 +100,30 @@ impl NameCheck<'_> {
         old.map_or(Bps::ZERO, |old| old.share)
     }
 
+    /// The name's lockout in the plan, provided that it was reported or stored.
+    fn lockout(&self) -> Option<&Lockout> {
+        let input = self.lint.input;
+        let planned = self.lint.plan.dns.lockout(self.index())?;
+        let stored = input.state.plan.iter().flat_map(|plan| &plan.dns.lockouts);
+        stored.chain(&input.view.entries.lockouts).find(|known| *known == planned)
+    }
+
+    /// I9: the part of an edge's gain that undoes a lockout. Only a live source regains, up to its earlier share.
+    fn regained(&self, share: &EdgeShare) -> Bps {
+        match self.lockout().and_then(|lockout| lockout.source(share.edge)) {
+            Some(earlier) if self.is_alive(share.edge) => {
+                share.share.min(earlier.share).saturating_sub(self.old_share(share.edge))
+            }
+            Some(_) | None => Bps::ZERO,
+        }
+    }
+
+    /// The part of an edge's loss that undoes a lockout. Only a receiver gives back, down to its earlier share.
+    fn given_back(&self, share: &EdgeShare) -> Bps {
+        let Some(earlier) = self.lockout().and_then(|lockout| lockout.receiver(share.edge)) else { return Bps::ZERO };
+        self.old_share(share.edge).saturating_sub(share.share.max(earlier.share))
+    }
+
     fn answers(&self) -> Vec<Problem> {
         let edges = &self.name.edges;
         let mut found = Vec::new();
@@ -121,7 +146,8 @@ impl NameCheck<'_> {
             if has_share && self.is_dead(share.edge) && has_live_edge && !self.lint.paused {
                 found.push(Problem::new(LintRule::Down, format!("{group} is Down but has a share")));
             }
-            if share.share > self.old_share(share.edge) && self.is_drained(share.edge) && has_undrained_edge {
+            let gain = share.share.saturating_sub(self.old_share(share.edge));
+            if gain > self.regained(share) && self.is_drained(share.edge) && has_undrained_edge {
                 found.push(Problem::new(LintRule::Drain, format!("{group} is drained but gains a share")));
             }
         }
@@ -161,14 +187,18 @@ impl NameCheck<'_> {
         let intents = &input.view.intents;
         let wall = input.view.wall;
         let mut shifted = 0;
+        let mut given_back: u64 = 0;
         let mut is_requested = false;
         for share in self.name.edges.iter().filter(|share| !self.must_be_left(share)) {
             let old = self.old_share(share.edge);
             shifted += u64::from(old.saturating_sub(share.share).get());
+            given_back += u64::from(self.given_back(share).get());
             let mut restores = intents.restores.iter().filter(|restore| restore.expires_at() > wall);
             is_requested |= restores.any(|restore| restore.covers_edge(fleet, self.index(), share.edge));
             is_requested |= share.share < old && self.is_drained(share.edge);
         }
+        let regained: u64 = self.name.edges.iter().map(|share| u64::from(self.regained(share).get())).sum();
+        shifted -= given_back.min(regained);
         let mut found = Vec::new();
         if shifted == 0 || self.returns_from_drill() {
             return found;
@@ -187,6 +217,9 @@ impl NameCheck<'_> {
         }
         if intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|until| until > wall) {
             found.push(Problem::new(LintRule::Frozen, "steps although an operator paused or aborted the ramps"));
+        }
+        if self.lockout().is_some() {
+            found.push(Problem::new(LintRule::Frozen, "steps although its last step locked users out"));
         }
         if !is_requested && !intents.automation.economic.is_on(wall) {
             found.push(Problem::new(LintRule::Frozen, "fails back while automation is off for it"));

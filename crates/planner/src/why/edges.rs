@@ -197,6 +197,10 @@ pub fn dns_change_message(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<
         let added = plan.dns.excluded_targets.iter().filter(|target| !other.dns.excluded_targets.contains(target));
         added.filter_map(|target| targets.get(*target as usize)).map(|target| target.host.clone()).collect()
     };
+    let newly_held = |plan: &Plan, other: &Plan| -> Vec<String> {
+        let added = plan.dns.lockouts.iter().filter(|lockout| other.dns.lockout(lockout.name).is_none());
+        added.map(|lockout| fleet.ingress.names[lockout.name.at()].name.clone()).collect()
+    };
     let mut changed_status = Vec::new();
     for answers in &after.dns.names {
         for share in &answers.edges {
@@ -209,6 +213,8 @@ pub fn dns_change_message(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<
     changed_status.sort();
     changed_status.dedup();
     let parts = [
+        list_names("holds for missing users:", &newly_held(after, before)),
+        list_names("ends the hold of", &newly_held(before, after)),
         list_names("marks", &changed_status),
         list_names("points", &moved_names(before, after, fleet)),
         list_names("removes from DNS answers:", &newly_omitted(after, before)),

@@ -3,8 +3,8 @@
 use crate::record::codec::{Field, RecordError, Wire, bad, mirror, parse, unset_if_default};
 use tidegate_domain::{
     AreaLocations, ClassDemand, DnsName, DnsPlan, DnsServer, DnsZone, Edge, EdgeLocation, EdgeShare, EdgeState,
-    EdgeVerdict, EdgeWeight, EntryProbe, EntryVerdict, EntryView, Fleet, Ingress, NamePlan, NameStep, NameWait,
-    PlannedDemand, PublicAddress, UnreachedEdge,
+    EdgeVerdict, EdgeWeight, EntryProbe, EntryVerdict, EntryView, Fleet, Ingress, Lockout, NamePlan, NameStep,
+    NameWait, PlannedDemand, PublicAddress, UnreachedEdge,
 };
 use tidegate_proto::record as w;
 
@@ -22,7 +22,8 @@ mirror! {
     DnsZone => w::DnsZone { name, hostmaster, servers, geography }
     DnsServer => w::DnsServer { name, host, addresses, region }
     AreaLocations => w::AreaLocations { area, continents, countries }
-    DnsPlan => w::DnsPlan { names, excluded_targets, recycling, demand }
+    DnsPlan => w::DnsPlan { names, excluded_targets, recycling, demand, lockouts }
+    Lockout => w::Lockout { name, sources, receivers, at, before as before_mrps, after as after_mrps }
     NamePlan => w::NamePlan { name, edges }
     EdgeShare => w::EdgeShare { edge, status, share as share_bps }
     PlannedDemand => w::PlannedDemand { class, group, load as load_mrps, inherited as inherited_mrps,
@@ -35,20 +36,24 @@ mirror! {
 
 impl Wire<w::EntryView> for EntryView {
     fn to_wire(&self) -> w::EntryView {
-        let Self { verdicts, unreached, aborted_drill } = self;
+        let Self { verdicts, unreached, aborted_drill, lockouts, refuted_lockouts } = self;
         w::EntryView {
             verdicts: verdicts.to_wire(),
             unreached: unreached.to_wire(),
             starts_small: false,
             aborted_drill: aborted_drill.to_wire(),
+            lockouts: lockouts.to_wire(),
+            refuted_lockouts: refuted_lockouts.to_wire(),
         }
     }
     fn from_wire(_: Field, msg: w::EntryView) -> Result<Self, RecordError> {
-        let w::EntryView { verdicts, unreached, starts_small: _, aborted_drill } = msg;
+        let w::EntryView { verdicts, unreached, starts_small: _, aborted_drill, lockouts, refuted_lockouts } = msg;
         Ok(Self {
             verdicts: parse("EntryView.verdicts", verdicts)?,
             unreached: parse("EntryView.unreached", unreached)?,
             aborted_drill: parse("EntryView.aborted_drill", aborted_drill)?,
+            lockouts: parse("EntryView.lockouts", lockouts)?,
+            refuted_lockouts: parse("EntryView.refuted_lockouts", refuted_lockouts)?,
         })
     }
 }

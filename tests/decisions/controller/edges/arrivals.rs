@@ -1,6 +1,6 @@
 //! Tests moves whose users do not arrive at the receiving edge.
 
-use super::{lose, report, share, shop};
+use super::{answer, lose, report, share, shop};
 use crate::world::*;
 use tidegate_controller::*;
 use tidegate_domain::*;
@@ -126,6 +126,76 @@ fn failback_holds_at_its_first_step() {
     w.dead_groups.clear();
     visit(&mut w, 90, Some("edge-de"));
     assert_eq!(share(&w, "edge-de"), 2_500);
+}
+
+/// Fails back to edge-de, which admits only probers.
+fn undone_failback() -> World {
+    let mut w = with_reserve();
+    lose(&mut w, "edge-de");
+    visit(&mut w, 15, None);
+    w.dead_groups.clear();
+    visit(&mut w, 90, Some("edge-de"));
+    assert_eq!(w.plan().dns.lockouts.len(), 1);
+    w
+}
+
+#[test]
+fn hold_and_its_alarm_survive_a_restart() {
+    let mut w = undone_failback();
+    let missing = w.model().missing_users;
+    let publications = w.published.len();
+    w.restart();
+    visit(&mut w, 60, Some("edge-de"));
+    for later in &w.published[publications..] {
+        assert_eq!(answer(&later.fleet, &later.plan, "edge-de").share, Bps::ZERO);
+    }
+    assert_eq!(w.model().missing_users, missing);
+    w.command(restore("group:edge-de")).unwrap();
+    visit(&mut w, 30, None);
+    assert_eq!(share(&w, "edge-de"), 10_000);
+    checks::all_invariants(&w).unwrap();
+}
+
+#[test]
+fn second_attempt_that_locks_users_out_is_undone_too() {
+    let mut w = undone_failback();
+    let first = w.plan().dns.lockouts[0].at;
+    w.command(restore("group:edge-de")).unwrap();
+    visit(&mut w, 30, Some("edge-de"));
+    assert_eq!(share(&w, "edge-de"), 0);
+    assert!(w.plan().dns.lockouts[0].at > first);
+}
+
+#[test]
+fn hold_keeps_no_user_at_an_edge_that_becomes_forbidden() {
+    let mut w = undone_failback();
+    let narrowed = shop(&[
+        ("{ edge-de: 1, edge-nl: 1 }", "{ edge-de: 1 }, { edge-nl: 1 }"),
+        ("permitted: [DE, NL]", "permitted: [DE]"),
+        (", edge-nl: 100 rps", ""),
+    ]);
+    let options = ReloadCommand { from: w.model().fleet.revision, accept_gap: true, ..ReloadCommand::default() };
+    w.command(reload_with(&narrowed, options)).unwrap();
+    assert_eq!(share(&w, "edge-de"), 10_000);
+    assert!(w.plan().dns.lockouts.is_empty());
+    checks::all_invariants(&w).unwrap();
+}
+
+#[test]
+fn drain_that_a_fall_in_demand_undid_continues_by_itself() {
+    let mut w = with_reserve();
+    let visit_less = |w: &mut World, seconds: u64| {
+        for _ in 0..seconds {
+            let rates = ["edge-de", "edge-nl"].map(|group| (group, u64::from(share(w, group)) / 250));
+            report(w, 1, &rates);
+        }
+    };
+    w.command(drain("group:edge-de")).unwrap();
+    visit_less(&mut w, 60);
+    assert_eq!(share(&w, "edge-nl"), 0);
+    visit_less(&mut w, 120);
+    assert_eq!(share(&w, "edge-nl"), 10_000);
+    assert_eq!(w.model().missing_users, []);
 }
 
 #[test]

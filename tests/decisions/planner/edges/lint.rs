@@ -55,3 +55,15 @@ fn i9_detects_a_step_that_is_too_large_too_early_or_paused() {
     assert_eq!(broken(&world, |input, _| input.state.edges.steps[0].at = within_ttl), [LintRule::ShareCap]);
     assert_eq!(broken(&world, |input, _| input.view.intents.ramps_paused = true), [LintRule::Frozen]);
 }
+
+#[test]
+fn i9_exempts_only_the_return_from_a_reported_lockout() {
+    let mut world = super::lockouts::drain_with_lockout(|_| ());
+    let unreported = broken(&world, |input, _| input.view.entries.lockouts.clear());
+    let too_far = broken_by_shares(&world, [5_001, 4_999, 0, 0]);
+    for rules in [unreported, too_far] {
+        assert!(rules.contains(&LintRule::Drain) && rules.contains(&LintRule::ShareCap), "{rules:?}");
+    }
+    world.run(20_000);
+    assert_eq!(broken_by_shares(&world, [1_600, 8_400, 0, 0]), [LintRule::Frozen]);
+}

@@ -3,6 +3,7 @@
 mod answers;
 mod demand;
 mod lint;
+mod lockouts;
 mod previews;
 mod verdicts;
 

@@ -100,6 +100,14 @@ impl Draw {
                 earlier_load: MilliRps(d.u64()),
                 is_estimate: d.bit(),
             }),
+            lockouts: self.list(|d| Lockout {
+                name: DnsNameIx(d.u16()),
+                sources: d.list(Draw::edge_share),
+                receivers: d.list(Draw::edge_share),
+                at: d.wall(),
+                before: MilliRps(d.u64()),
+                after: MilliRps(d.u64()),
+            }),
         }
     }
     fn edge_state(&mut self) -> EdgeState {
