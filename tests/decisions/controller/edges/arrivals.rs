@@ -26,12 +26,13 @@ fn start_drill(w: &mut World) {
 }
 
 #[test]
-fn drain_holds_until_its_users_arrive() {
+fn drain_is_undone_and_held_until_its_receiver_is_restored() {
     let mut w = with_reserve();
     w.command(drain("group:edge-de")).unwrap();
     visit(&mut w, 140, Some("edge-nl"));
-    assert_eq!(share(&w, "edge-nl"), 2_500);
+    assert_eq!(share(&w, "edge-nl"), 0);
     assert_eq!(w.model().missing_users[0].receivers, ["edge-nl"]);
+    w.command(restore("group:edge-nl")).unwrap();
     visit(&mut w, 25, None);
     assert_eq!(share(&w, "edge-nl"), 10_000);
     assert_eq!(w.model().missing_users, []);
@@ -47,7 +48,7 @@ fn few_stray_requests_before_a_drain_hold_no_step() {
     assert_eq!(share(&w, "edge-nl"), 10_000);
 }
 
-/// Starts a drain during a surge, which both edges feel. The surge ends, so the drain holds at its first step.
+/// Starts a drain during a surge, which both edges feel. The surge ends, so the drain's first step is undone.
 fn held_after_surge() -> World {
     let mut w = World::settled(shop(&[("{ edge-de: 1, edge-nl: 1 }", "{ edge-de: 1 }, { edge-nl: 1 }")]));
     report(&mut w, 60, &[("edge-de", 120), ("edge-nl", 80)]);
@@ -119,13 +120,11 @@ fn break_glass_does_not_hold() {
 }
 
 #[test]
-fn failback_holds_at_its_first_step() {
-    let mut w = with_reserve();
-    lose(&mut w, "edge-de");
-    visit(&mut w, 15, None);
-    w.dead_groups.clear();
-    visit(&mut w, 90, Some("edge-de"));
-    assert_eq!(share(&w, "edge-de"), 2_500);
+fn failback_is_undone_at_its_first_step() {
+    let w = undone_failback();
+    let mut newest_first = w.published.iter().rev().map(|later| answer(&later.fleet, &later.plan, "edge-de").share);
+    assert_eq!(newest_first.find(|share| *share > Bps::ZERO), Some(Bps::clamped(2_500)));
+    assert_eq!(share(&w, "edge-de"), 0);
 }
 
 /// Fails back to edge-de, which admits only probers.
@@ -255,7 +254,7 @@ fn lockout_of_users_who_come_in_bursts_never_looks_like_an_empty_location() {
 }
 
 #[test]
-fn drain_of_little_uneven_traffic_holds_at_its_first_step() {
+fn drain_of_little_uneven_traffic_is_undone_at_its_first_step() {
     let default_steps = ("shareCap: 25 %, settle: 2s", "shareCap: 34 %, settle: 10s");
     let mut w =
         World::settled(shop(&[default_steps, ("{ edge-de: 1, edge-nl: 1 }", "{ edge-de: 1 }, { edge-nl: 1 }")]));
@@ -266,6 +265,8 @@ fn drain_of_little_uneven_traffic_holds_at_its_first_step() {
         let served = rate * u64::from(share(&w, "edge-de")) / 10_000;
         report(&mut w, 1, &[("edge-de", served), ("edge-nl", 0)]);
     }
-    assert_eq!(share(&w, "edge-nl"), 3_400);
+    let shares = w.published.iter().map(|later| answer(&later.fleet, &later.plan, "edge-nl").share);
+    assert_eq!(shares.max(), Some(Bps::clamped(3_400)));
+    assert_eq!(share(&w, "edge-nl"), 0);
     assert_eq!(w.model().missing_users.len(), 1);
 }
