@@ -299,9 +299,15 @@ fn token_location_that_is_no_longer_read_is_a_widening() {
 #[test]
 fn redirect_that_drops_a_token_in_the_query_is_a_fault() {
     let redirect = ("{ prefix: / }", "{ prefix: /, requestRedirect: { path: { replaceFullPath: /api } } }");
-    let found = valid(&[WIDE_FALLBACK, NO_CANARY, redirect]).faults;
+    // The wider fallback is a fault of its own.
+    let faults_of_routes = |edits: &[(&str, &str)]| {
+        let mut found = valid(edits).faults;
+        found.retain(|fault| fault.key != "spec.unmatched");
+        found
+    };
+    let found = faults_of_routes(&[WIDE_FALLBACK, NO_CANARY, redirect]);
     assert!(found.len() == 1 && found[0].hint.contains("no redirect keeps a token in the query"), "{found:?}");
-    assert_eq!(valid(&[WIDE_FALLBACK, NO_CANARY, redirect, (", queryParam: token", "")]).faults, []);
+    assert_eq!(faults_of_routes(&[WIDE_FALLBACK, NO_CANARY, redirect, (", queryParam: token", "")]), []);
     // The fallback is as strict as the token's class.
     assert_eq!(valid(&[redirect]).faults, []);
 }

@@ -46,6 +46,15 @@ fn redirect(prefix: &str, to: &str) -> String {
     format!("{{ prefix: {prefix}, requestRedirect: {{ {to} }} }}")
 }
 
+/// The faults of the redirects alone. Many of them need a wider class, which is a fault of its own.
+fn redirect_faults(loaded: Loaded) -> Vec<Diagnostic> {
+    loaded.faults.into_iter().filter(|fault| fault.key.ends_with("requestRedirect")).collect()
+}
+
+fn count_redirect_faults(fleet: &Fleet) -> usize {
+    faults(fleet, &PolicyMask::default()).iter().filter(|fault| fault.hint.ends_with("remove the redirect")).count()
+}
+
 fn class(fleet: &Fleet, name: &str) -> ClassIx {
     (0..fleet.classes.len()).map(ClassIx::from).find(|class| fleet.class_name(*class) == name).unwrap()
 }
@@ -85,7 +94,7 @@ fn redirect_is_a_fault_if_a_request_can_lose_its_class() {
         (TOKEN, "/", "hostname: new.shop.test", WIDE_FALLBACK, Some("shop/open")),
         (TOKEN, "/a", "path: { replaceFullPath: /b }", WIDE_FALLBACK, None),
     ] {
-        let faults = shop(selector, &redirect(prefix, to), fallback).faults;
+        let faults = redirect_faults(shop(selector, &redirect(prefix, to), fallback));
         let found: Vec<_> = faults.iter().filter_map(|fault| fault.what.split('`').nth(5)).collect();
         assert_eq!(found, Vec::from_iter(wider), "{selector} {prefix} {to} {fallback}: {faults:?}");
     }
@@ -102,7 +111,7 @@ fn redirect_is_followed_to_the_location_that_its_route_sets() {
     ] {
         let to = "requestRedirect: { path: { replaceFullPath: /eu/b } }";
         let modifier = format!(r#"responseHeaderModifier: {{ {edit}: [{{ name: Location, value: "{location}" }}] }}"#);
-        let found = shop(PATH, &format!("{{ prefix: /eu/a, {to}, {modifier} }}"), WIDE_FALLBACK).faults;
+        let found = redirect_faults(shop(PATH, &format!("{{ prefix: /eu/a, {to}, {modifier} }}"), WIDE_FALLBACK));
         assert_eq!(found.len(), count, "{edit} {location}: {found:?}");
     }
 }
@@ -164,16 +173,17 @@ fn hint_names_the_other_service_to_which_a_redirect_leads() {
 #[test]
 fn redirect_that_a_class_never_reaches_is_no_fault() {
     let rest = redirect("/", "path: { replaceFullPath: /home }");
-    assert_eq!(shop(PATH, &format!("{{ prefix: /eu }}, {rest}"), WIDE_FALLBACK).faults, []);
-    assert_eq!(shop(PATH, &format!("{{ prefix: /eu, methods: [GET] }}, {rest}"), WIDE_FALLBACK).faults.len(), 1);
+    assert_eq!(redirect_faults(shop(PATH, &format!("{{ prefix: /eu }}, {rest}"), WIDE_FALLBACK)), []);
+    let only_get = shop(PATH, &format!("{{ prefix: /eu, methods: [GET] }}, {rest}"), WIDE_FALLBACK);
+    assert_eq!(redirect_faults(only_get).len(), 1);
 }
 
-/// The faults of `shop` if both of its classes are selected by `x-class`.
+/// The faults of the redirects of `shop` if both of its classes are selected by `x-class`.
 fn faults_with_header_classes(routes: &str, fallback: &str) -> usize {
     let mut fleet = shop(HEADER, routes, fallback).fleet;
     let open = class(&fleet, "shop/open");
     fleet.classes[open.at()].matched_by = ClassMatch::Header { name: "x-class".to_owned(), value: "open".to_owned() };
-    faults(&fleet, &PolicyMask::default()).len()
+    count_redirect_faults(&fleet)
 }
 
 #[test]
@@ -195,7 +205,7 @@ fn default_domain_covers_only_hosts_that_are_related_to_those_of_the_fleet() {
         let mut fleet = shop(HOST, &redirect("/", &format!("hostname: {host}")), WIDE_FALLBACK).fleet;
         let shop = fleet.classes[class(&fleet, "shop/eu").at()].service;
         fleet.services[shop.at()].domains = vec!["*".to_owned()];
-        assert_eq!(faults(&fleet, &PolicyMask::default()).len(), count, "{host}");
+        assert_eq!(count_redirect_faults(&fleet), count, "{host}");
     }
 }
 
