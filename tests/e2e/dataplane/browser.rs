@@ -72,7 +72,7 @@ async fn start_fleet(request: &FleetRequest, ca: &Authority) -> Result<Option<Pr
         .replace("ISSUER", &request.issuer)
         .replace("ORIGIN", &request.origin)
         .replace("BACKENDS", &endpoints(request.backends));
-    Proxies::with(&with_files(&service, ca), &[("front", "front")]).await
+    Proxies::with_stored(&with_files(&service, ca), &[("front", "front")]).await
 }
 
 fn describe((name, address): (&str, SocketAddr)) -> Value {

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-/// A request whose token is ignored goes to Belgium.
+/// Neither class lies within the other, so a request whose token is ignored gets 451.
 const SERVICE: &str = r#"
 apiVersion: tidegate/v1
 kind: Service
@@ -32,10 +32,9 @@ spec:
   routes: [{ prefix: /, timeout: none, perTryTimeout: none, retries: 0 }]
   healthCheck: { http: { path: /healthz }, CHECK }
   jwt: { issuer: "ISSUER_URL", discovery: true, caFile: "CA_FILE", refreshInterval: 1s }
-  unmatched: open
   classes:
-    - { name: eu, permitted: [DE], match: { jwtClaim: { name: region, value: eu } }, CLASS }
-    - { name: open, permitted: [anywhere], match: { jwtClaim: { name: region, value: open } }, CLASS }
+    - { name: eu, permitted: [DE, FR], match: { jwtClaim: { name: region, value: eu } }, CLASS }
+    - { name: be, permitted: [BE, DE], match: { jwtClaim: { name: region, value: be } }, CLASS }
   endpoints: [ENDPOINTS]
 "#;
 

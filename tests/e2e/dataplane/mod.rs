@@ -1,6 +1,8 @@
 //! Sends the same traffic through a real Envoy and through `edge-proxy`, and checks what clients and backends see.
 //!
-//! The fleet has one region in Germany and a cheaper one in Belgium, so any request that loses its class goes to Belgium.
+//! The fleet has one region in Germany and a cheaper one in Belgium, so a request goes to Belgium whenever its class
+//! permits that. With `unmatched: open`, a request that loses its class therefore shows there. Only a stored revision
+//! can have that fault.
 
 #[cfg(feature = "slow")]
 mod application_errors;
@@ -46,6 +48,7 @@ mod routes;
 mod selectors;
 #[cfg(feature = "slow")]
 mod sidecars;
+mod stored;
 #[cfg(feature = "slow")]
 mod tls;
 #[cfg(feature = "slow")]
@@ -82,7 +85,7 @@ spec:
     - { prefix: /slow, timeout: 2s, perTryTimeout: 250ms, retries: 7 }
     - { prefix: /, timeout: 20s, perTryTimeout: 10s, retries: 7 }
   healthCheck: { http: { path: /healthz }, CHECK }
-  unmatched: open
+  unmatched: eu
   classes:
     - { name: eu, permitted: [DE], match: { header: { name: x-class, value: eu } }, CLASS }
     - { name: wide, permitted: [BE, DE], match: { header: { name: x-class, value: wide } }, CLASS }
@@ -97,7 +100,7 @@ spec:
   domains: ["*.site.test"]
   routes: [{ prefix: /, timeout: 20s, perTryTimeout: 10s, retries: 1 }]
   healthCheck: { http: { path: /healthz }, CHECK }
-  unmatched: open
+  unmatched: eu
   classes:
     - { name: eu, permitted: [DE], match: { host: eu.site.test }, CLASS }
     - { name: open, permitted: [anywhere], match: { host: open.site.test }, CLASS }
@@ -119,6 +122,14 @@ spec:
 /// The file with a test's own documents.
 const EXTRA: &str = "extra.yaml";
 
+/// Where the server finds its first revision.
+#[derive(Clone, Copy)]
+enum Origin {
+    Files,
+    /// In its store, as after an upgrade.
+    Stored,
+}
+
 /// The fleet with both proxies.
 struct Proxies {
     testbed: Testbed,
@@ -136,9 +147,29 @@ impl Proxies {
         Self::with("", &[]).await
     }
 
+    /// Like [`Self::start`], on a stored revision in which requests without a class go to Belgium.
+    async fn start_with_wide_fallbacks() -> Result<Option<Self>> {
+        let services = SERVICES.replace("unmatched: eu", "unmatched: open");
+        Self::launch(&services, "", &[], Origin::Stored).await
+    }
+
     /// Adds these documents. Each of `listeners` is a key and an xDS name. In the documents, `LISTEN(key)` is replaced by
     /// that listener's name, address and port, and `PORT(key)` for its port.
     async fn with(documents: &str, listeners: &[(&'static str, &str)]) -> Result<Option<Self>> {
+        Self::launch(SERVICES, documents, listeners, Origin::Files).await
+    }
+
+    /// Like [`Self::with`], for documents that have faults.
+    async fn with_stored(documents: &str, listeners: &[(&'static str, &str)]) -> Result<Option<Self>> {
+        Self::launch(SERVICES, documents, listeners, Origin::Stored).await
+    }
+
+    async fn launch(
+        services: &str,
+        documents: &str,
+        listeners: &[(&'static str, &str)],
+        origin: Origin,
+    ) -> Result<Option<Self>> {
         let (mut documents, mut overrides, mut addresses) = (documents.to_owned(), Vec::new(), BTreeMap::new());
         for (key, name) in listeners {
             let [envoy, edge] = [free(LISTEN_IP)?, free(LISTEN_IP)?];
@@ -153,7 +184,11 @@ impl Proxies {
         let backends = [germany.address, belgium.address];
         let write = |dir: &Path, at: &Addresses| {
             fs::write(dir.join(EXTRA), expand(&documents, at, &endpoints(backends)))?;
-            write_fleet(dir, at, backends, SERVICES)
+            write_fleet(dir, at, backends, services)?;
+            match origin {
+                Origin::Files => Ok(()),
+                Origin::Stored => stored::commit_files(dir, &dir.with_file_name("store")),
+            }
         };
         let testbed = Testbed::edited(false, None, write).await?;
         testbed.await_status("every vantage votes and all is healthy", |status| is_ready(&status)).await?;
@@ -162,8 +197,9 @@ impl Proxies {
         let proxies = Self { edge, testbed, germany, belgium, _envoy, listeners: addresses };
         proxies.testbed.await_acks(2).await?;
         for (_, proxy) in proxies.both() {
-            let country = || async { Ok(send(proxy, &get("/", "host: shop.test")).await?.field("country")) };
-            until_value("a request without a class goes to Belgium", country, |country| country == "BE").await?;
+            let request = get("/", "host: shop.test\nx-class: open");
+            let country = || async { Ok(send(proxy, &request).await?.field("country")) };
+            until_value("a request of the class `open` goes to Belgium", country, |country| country == "BE").await?;
         }
         Ok(Some(proxies))
     }

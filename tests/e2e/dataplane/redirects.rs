@@ -76,7 +76,7 @@ async fn only_leaking_redirects_with_a_body_are_closed(proxy: SocketAddr) -> Res
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stored_redirect_into_a_wider_class_is_closed_and_refuses_every_change_but_a_narrowing() -> Result<()> {
     let service = SERVICE.replace("\nLEAKS", LEAKS);
-    let Some(mut proxies) = Proxies::with(&service, &[("front", "front")]).await? else { return Ok(()) };
+    let Some(mut proxies) = Proxies::with_stored(&service, &[("front", "front")]).await? else { return Ok(()) };
     for (name, proxy) in proxies.at("front") {
         let country = || async { Ok(send(proxy, &get("/", "host: www.store.test")).await?.field("country")) };
         tidegate_e2e::until_value("an open request goes to Belgium", country, |country| country == "BE").await?;
@@ -103,6 +103,8 @@ async fn stored_redirect_into_a_wider_class_is_closed_and_refuses_every_change_b
 
     let narrowed = proxies.apply(EXTRA, ("[DE, FR]", "[DE]"), &["--at-once"])?;
     ensure!(narrowed.contains(&format!("still to fix: {HOST_LEAK}")), "{narrowed}");
+    // The wider fallback is a fault too. Removing it narrows residency, so it need not wait for the redirects.
+    proxies.apply(EXTRA, ("  unmatched: open\n", ""), &["--at-once"])?;
     proxies.apply(EXTRA, (LEAKS, ""), &["--at-once"])?;
     proxies.testbed.await_status("the alarm ends", |status| !status.alarms.iter().any(names_fix)).await?;
 

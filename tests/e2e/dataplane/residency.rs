@@ -61,7 +61,7 @@ fn spelling(random: &mut SeededRng) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_are_treated_alike_and_no_spelling_of_eu_reaches_belgium() -> Result<()> {
-    let Some(proxies) = Proxies::start().await? else { return Ok(()) };
+    let Some(proxies) = Proxies::start_with_wide_fallbacks().await? else { return Ok(()) };
     requests::both_proxies_treat_requests_alike(&proxies).await?;
     let (mut random, mut served) = (SeededRng::new()?, [0; 2]);
     for _ in 0..SPELLINGS {

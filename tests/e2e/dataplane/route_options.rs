@@ -81,7 +81,7 @@ const APP: &str = "https://app.test";
 async fn cors_queries_idle_timeouts_sessions_and_encoded_paths_work_alike() -> Result<()> {
     let key = generate_key()?;
     let services = SERVICES.replace("JWKS", &jwks(&key).to_string());
-    let Some(proxies) = Proxies::with(&services, &[("front", "front")]).await? else { return Ok(()) };
+    let Some(proxies) = Proxies::with_stored(&services, &[("front", "front")]).await? else { return Ok(()) };
     let valid_token = token(&key, &json!("fr"), &json!({}));
     for (name, proxy) in proxies.at("front") {
         preflights(proxy).await.context(name)?;

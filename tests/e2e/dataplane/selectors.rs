@@ -72,7 +72,7 @@ async fn send_from(source: &str, to: SocketAddr, request: &str) -> Result<Reply>
 async fn strictest_selector_wins_and_only_trusted_hops_set_the_class_header() -> Result<()> {
     let (key, log) = (generate_key()?, tempfile::NamedTempFile::new()?);
     let services = SERVICES.replace("LOG", &log.path().to_string_lossy()).replace("JWKS", &jwks(&key).to_string());
-    let Some(proxies) = Proxies::with(&services, &[("front", "front"), ("behind", "behind")]).await? else {
+    let Some(proxies) = Proxies::with_stored(&services, &[("front", "front"), ("behind", "behind")]).await? else {
         return Ok(());
     };
     for (name, proxy) in proxies.at("front") {

@@ -3,7 +3,7 @@
 use super::certificates::Authority;
 use super::echo::Echo;
 use super::requests::check;
-use super::{Connection, Proxies, get, send};
+use super::{Connection, Origin, Proxies, get, send};
 use anyhow::{Context, Result, ensure};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
@@ -45,7 +45,7 @@ spec:
   endpoints: [SECURE]
 "#;
 
-async fn start(ca: &Authority) -> Result<Option<(Proxies, [Echo; 2])>> {
+async fn start(ca: &Authority, services: &str, origin: Origin) -> Result<Option<(Proxies, [Echo; 2])>> {
     ca.issue("bank", &["bank.test"])?;
     ca.issue("vault", &["vault.test"])?;
     ca.issue("proxy", &["spiffe://test/proxy"])?;
@@ -53,10 +53,9 @@ async fn start(ca: &Authority) -> Result<Option<(Proxies, [Echo; 2])>> {
     let tls = || ca.acceptor("backend").map(Some);
     let backends =
         [Echo::with_tls("DE", "127.0.71.1", tls()?).await?, Echo::with_tls("BE", "127.0.0.1", tls()?).await?];
-    let services = SERVICES.replace("SECURE", &super::endpoints(backends.each_ref().map(|echo| echo.address)));
-    let proxies =
-        Proxies::with(&super::with_files(&services, ca), &[("secure", "secure"), ("redirect", "secure/redirect")])
-            .await?;
+    let services = services.replace("SECURE", &super::endpoints(backends.each_ref().map(|echo| echo.address)));
+    let listeners = [("secure", "secure"), ("redirect", "secure/redirect")];
+    let proxies = Proxies::launch(super::SERVICES, &super::with_files(&services, ca), &listeners, origin).await?;
     Ok(proxies.map(|proxies| (proxies, backends)))
 }
 
@@ -74,7 +73,7 @@ async fn https(client: &TlsConnector, to: SocketAddr, target: &str, headers: &st
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn https_and_mtls_carry_requests_and_certificates_rotate_under_load() -> Result<()> {
     let ca = Authority::new()?;
-    let Some((proxies, _backends)) = start(&ca).await? else { return Ok(()) };
+    let Some((proxies, _backends)) = start(&ca, SERVICES, Origin::Stored).await? else { return Ok(()) };
     for ((name, proxy), (_, plain)) in proxies.at("secure").into_iter().zip(proxies.at("redirect")) {
         requests_and_classes(&ca, proxy).await.context(name)?;
         post_quantum_key_exchange_is_preferred(&ca, proxy).await.context(name)?;
@@ -180,7 +179,9 @@ fn no_key_left_its_file(ca: &Authority, proxies: &Proxies) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_certificates_are_refused_and_the_last_good_configuration_keeps_serving() -> Result<()> {
     let ca = Authority::new()?;
-    let Some((proxies, _backends)) = start(&ca).await? else { return Ok(()) };
+    // A wider fallback would refuse every change before a canary saw it.
+    let services = SERVICES.replace("unmatched: open", "unmatched: eu");
+    let Some((proxies, _backends)) = start(&ca, &services, Origin::Files).await? else { return Ok(()) };
     ca.issue_until("expired", &["bank.test"], 2001)?;
     let client = ca.connector(None, "http/1.1")?;
     for (canary, (from, to), error) in [

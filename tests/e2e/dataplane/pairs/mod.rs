@@ -106,7 +106,7 @@ async fn run(fleet: usize) -> Result<()> {
     let client = Client::new()?;
     let documents = with_files(&plan.documents.join("---"), &client.ca).replace("JWKS", &client.jwks);
     let listeners: Vec<(&'static str, &str)> = plan.listeners.values().map(|name| (*name, *name)).collect();
-    let Some(proxies) = Proxies::with(&documents, &listeners).await? else { return Ok(()) };
+    let Some(proxies) = Proxies::with_stored(&documents, &listeners).await? else { return Ok(()) };
 
     // Both proxies append to one file, and Envoy may write a line in two parts. They therefore take turns.
     let log_file = client.ca.dir.path().join("access.log");
