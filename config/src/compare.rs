@@ -222,6 +222,7 @@ fn compare_requests(old: FleetService, new: FleetService, change: &mut Change) {
     if selects_by_header && let Some(sender) = newly_trusted(old.service, new.service) {
         change.widenings.push(format!("{name}: {sender} may now set the class header"));
     }
+    compare_guarded_cookie(old, new, change);
     compare_token_locations(old, new, change);
 }
 
@@ -229,6 +230,16 @@ fn compare_requests(old: FleetService, new: FleetService, change: &mut Change) {
 fn class_for(classes: &BTreeMap<ClassMatch, ClassIx>, selector: &ClassMatch) -> Option<ClassIx> {
     let including = || classes.iter().find(|(own, _)| own.includes(selector)).map(|(_, class)| class);
     classes.get(selector).or_else(including).copied()
+}
+
+/// Finds the cookie whose requests got a wider class than their token selects, and that proxies now refuse.
+fn compare_guarded_cookie(old: FleetService, new: FleetService, change: &mut Change) {
+    let Some(cookie) = new.guarded_cookie() else { return };
+    let was_ignored = ![old.guarded_cookie(), old.token_cookie()].contains(&Some(cookie));
+    if was_ignored && old.loses_class_without_token() {
+        let name = &new.service.name;
+        change.narrowings.push(format!("{name}: a token in the cookie `{cookie}` is now refused, and was ignored"));
+    }
 }
 
 /// Finds the cookies and query parameters whose tokens proxies now ignore, so that their requests get a wider class.

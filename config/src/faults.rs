@@ -4,12 +4,16 @@
 //! alarm for the faults of the active revision, and refuses a new one that has any. A narrowing of residency is the
 //! exception, because it must not wait for an unrelated repair.
 
+pub(crate) mod lost_selectors;
+
 use crate::Loaded;
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::redirects::{self, Leak};
 use std::collections::BTreeSet;
 use std::fmt;
-use tidegate_domain::{ClassIx, ClassMatch, ClientGroup, Fleet, Listener, MoveKind, PolicyMask, Service};
+use tidegate_domain::{
+    ClassIx, ClassMatch, ClientGroup, Fleet, Listener, MoveKind, PolicyMask, Region, Service, ServiceIx,
+};
 use tidegate_jwks::KeySet;
 use tidegate_process::terminal::escape;
 
@@ -74,7 +78,24 @@ pub fn faults(fleet: &Fleet, mask: &PolicyMask) -> Vec<Fault> {
     all.extend(fleet.services.iter().filter_map(key_set_fault));
     all.extend(policy_faults(fleet, mask));
     all.extend(open_listeners(fleet));
+    all.extend(fleet.regions.iter().filter_map(country_fault));
+    for service in (0..fleet.services.len()).map(ServiceIx::from) {
+        all.extend(lost_selectors::wider_fallback(fleet, service));
+        all.extend(lost_selectors::wider_selectors(fleet, service));
+    }
     all
+}
+
+/// A region that is declared in another country than its provider runs it in. Residency follows the declaration, so
+/// classes would be served where they are forbidden.
+pub(crate) fn country_fault(region: &Region) -> Option<Fault> {
+    let what = region.contradiction()?;
+    let known = region.name.known_country()?;
+    Some(Fault {
+        subject: format!("the country of {}", region.name),
+        what,
+        hint: format!("write `jurisdiction: {known}`, or rename the region if it is another one"),
+    })
 }
 
 /// Whether it trusts every client; see `hops`.
@@ -87,8 +108,7 @@ pub(crate) fn open_services(fleet: &Fleet) -> impl Iterator<Item = &Service> {
 }
 
 /// One fault for each open listener.
-#[must_use]
-pub fn open_listeners(fleet: &Fleet) -> Vec<Fault> {
+pub(crate) fn open_listeners(fleet: &Fleet) -> Vec<Fault> {
     let names: BTreeSet<&str> = open_services(fleet).map(|service| service.listener.name.as_str()).collect();
     names.into_iter().map(open_listener_fault).collect()
 }
@@ -148,10 +168,6 @@ pub fn policy_warnings(fleet: &Fleet, mask: &PolicyMask) -> Vec<Diagnostic> {
         if fleet.fallback_class(index.into()).is_some() && restricted.fallback_class(index.into()).is_none() {
             let what = format!("under the policy, `{name}` has no strictest class, so unmatched requests get HTTP 451");
             all.push(warning(what, "deny the country to its other classes too"));
-        }
-        if fleet.exposed_classes(index.into()).is_empty() && !restricted.exposed_classes(index.into()).is_empty() {
-            let what = format!("under the policy, `unmatched` of `{name}` is wider than another class");
-            all.push(warning(what, "remove it, or deny the country to that class too"));
         }
     }
     all

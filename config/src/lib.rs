@@ -60,7 +60,7 @@ pub use database::{
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, TlsFile};
 pub use examples::{EXAMPLE_PRICES, EXAMPLES, example_payroll};
 pub use facts::money as exact_dollars;
-pub use faults::{Fault, faults, open_listeners, policy_faults, policy_warnings};
+pub use faults::{Fault, faults, policy_faults, policy_warnings};
 pub use lower::{TARIFF_EDITION, TariffRow, check_country, shipped_tariffs};
 pub use narrowing::{Narrowing, restore_limits};
 pub use read::{ConfigFiles, load_dir};

@@ -253,6 +253,7 @@ pub(crate) struct ServiceSpec {
     #[serde(default, deserialize_with = "present")]
     pub(crate) classes: Option<At<Vec<ClassSpec>>>,
     /// Class for requests that select none. If omitted, they are served only in countries that every class permits.
+    /// It must not permit a country that another class forbids.
     pub(crate) unmatched: Option<At<String>>,
     /// Static addresses of the service. Optional if its classes have Placements.
     pub(crate) endpoints: Option<At<Vec<EndpointSpec>>>,

@@ -10,9 +10,13 @@ use tidegate_controller::{Candidate, Model};
 use tidegate_domain::{Fleet, RestoreLimits};
 use tidegate_translate::try_translation;
 
+/// A narrowing can cause a fault itself, by leaving another class wider, so applying it alone may not be enough.
+const NARROWING_REFUSED: &str = "its narrowing of residency is NOT in force; to narrow now, apply only that, together \
+                                 with any class that an error says to narrow";
+
 fn active_faults(model: &Model) -> Vec<Fault> {
     let mut found = faults(&model.whole_fleet, &model.mask);
-    // The policy or a deny can narrow a class until a redirect that was harmless leads to a wider one.
+    // The policy or a deny can narrow a class until a redirect or a lost selector leads to a wider one.
     for fault in faults(&model.fleet, &model.mask) {
         if !fault.is_among(&found) {
             found.push(fault);
@@ -77,7 +81,7 @@ pub(crate) fn admit(model: &Model, new: &Candidate, is_restored: bool) -> Result
     let what = format!("{}; nothing was changed", counted(refused.len(), "error"));
     let mut details: Vec<String> = refused.iter().map(|fault| format!("error: {fault}")).collect();
     if narrows {
-        details.push("its narrowing of residency is NOT in force; to narrow now, apply only that".to_owned());
+        details.push(NARROWING_REFUSED.to_owned());
     }
     let next = "fix them and apply the files again; `tidegate config check DIR` shows the lines of most";
     Err(Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(details)))

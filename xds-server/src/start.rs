@@ -207,7 +207,7 @@ pub(crate) fn initial_candidate(
     };
     let Some(documents) = committed else {
         let unusable = || format!("the configuration in {} cannot be used", dir.display());
-        let admitted = from_dir.and_then(refuse_open_listeners).and_then(refuse_untranslatable);
+        let admitted = from_dir.and_then(refuse_faults).and_then(refuse_untranslatable);
         return admitted.and_then(to_candidate).with_context(unusable);
     };
     let texts = documents.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned())).collect();
@@ -226,12 +226,9 @@ pub(crate) fn initial_candidate(
     Ok(active)
 }
 
-/// An empty store has no revision from which a listener could inherit its trust in every client.
-fn refuse_open_listeners(loaded: Loaded) -> Result<Loaded> {
-    if let Some(fault) = tidegate_config::open_listeners(&loaded.fleet).first() {
-        bail!("{fault}");
-    }
-    Ok(loaded)
+/// An empty store has no revision from which the files could inherit a fault.
+fn refuse_faults(loaded: Loaded) -> Result<Loaded> {
+    Ok(loaded.refuse_faults()?)
 }
 
 fn refuse_untranslatable(loaded: Loaded) -> Result<Loaded> {

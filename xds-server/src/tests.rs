@@ -93,6 +93,17 @@ pub(crate) fn example() -> Result<tidegate_config::Loaded> {
     tidegate_config::load_documents(tidegate_config::example_payroll()).map_err(|f| anyhow::anyhow!("{f}"))
 }
 
+/// A configuration directory with these files, which are given as path and text.
+pub(crate) fn directory_of(files: Vec<(String, String)>) -> Result<TempDir> {
+    let dir = tempfile::tempdir()?;
+    for (name, text) in files {
+        let file = dir.path().join(name);
+        std::fs::create_dir_all(file.parent().context("no directory")?)?;
+        std::fs::write(file, text)?;
+    }
+    Ok(dir)
+}
+
 impl TestServer {
     fn new() -> Result<Self> {
         Self::with_tokens("")

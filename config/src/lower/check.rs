@@ -3,13 +3,13 @@
 use super::text::{covers, host_port};
 use super::{PartialFleet, SourcePosition, last_of};
 use crate::diagnostic::{Severity, Sink};
+use crate::faults::lost_selectors;
 use crate::hosts::DomainIndex;
-use crate::raw::{Doc, Raw, ServiceSpec};
+use crate::raw::Raw;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tidegate_domain::{
     Backends, Class, ClassIx, ClassMatch, ClientGroup, Endpoint, Fleet, Listener, Name, ProviderIx, RegionIx, Service,
-    ServiceIx,
 };
 
 /// Minimum number of references, so that two remain after losing one.
@@ -35,6 +35,7 @@ pub(super) fn check_fleet(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
         super::upstream::check_address_ranges(raw, built, sink);
         super::upstream::check_tls_names(raw, built, sink);
         super::routes::check_residency(raw, built, sink);
+        wider_classes(raw, &built.fleet, sink);
         super::raw_paths::check(built, sink);
         super::dns_names::check_residency(raw, &built.fleet, sink);
         demand(built, sink);
@@ -49,7 +50,7 @@ pub(super) fn warn(position: &SourcePosition, nested_key: &str, what: String, hi
     sink.warn(&position.src, position.line_of(nested_key), &format!("{}{nested_key}", position.key), what, hint);
 }
 
-/// Warns about plain text that leaves a region, class selectors that a client can evade, and limits that Envoy lacks.
+/// Warns about plain text that leaves a region, class headers that any client can set, and limits that Envoy lacks.
 pub(super) fn exposures(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     super::limits::envoy_warnings(raw, fleet, sink);
@@ -71,13 +72,6 @@ pub(super) fn exposures(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
                 "set it, unless the network encrypts that traffic",
             );
         }
-        if let Some(wider) = class_without_certificate(service, fleet) {
-            let what =
-                format!("a client that cannot present its certificate is served as the wider class `{}`", wider.name);
-            warn(&built.listener_at[i], ".tls.clientValidation", what, "remove `optional` or `unmatched`", sink);
-        }
-        wider_fallback(i.into(), fleet, doc, sink);
-        wider_selectors(i.into(), fleet, doc, sink);
         let header = service.classes.iter().find_map(|class| match &fleet.classes[class.at()].matched_by {
             ClassMatch::Header { name, .. } => Some(name),
             _ => None,
@@ -91,80 +85,18 @@ pub(super) fn exposures(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     }
 }
 
-/// Envoy's HTTP/1 codec removes such a header and its name in `Connection` before any extension runs.
-const ENVOY_LIMIT: &str = " (Envoy itself drops a header that `Connection` names, and cannot see that it did, so only \
-                           `edge-proxy` refuses such a request)";
-
-/// Warns if `unmatched` is wider than another class. A proxy cannot tell a request that lost its selector on the way from
-/// one that never had any, so such a request leaves its countries.
-fn wider_fallback(service: ServiceIx, fleet: &Fleet, doc: &Doc<ServiceSpec>, sink: &mut Sink) {
-    let Some(unmatched) = &doc.spec.unmatched else { return };
-    let exposed = fleet.exposed_classes(service);
-    if exposed.is_empty() {
-        return;
-    }
-    let classes = || exposed.iter().map(|class| &fleet.classes[class.at()]);
-    let names: Vec<String> = classes().map(|class| format!("`{}`", class.name)).collect();
-    let has_header =
-        classes().any(|class| matches!(class.matched_by, ClassMatch::Header { .. } | ClassMatch::Claim { .. }));
-    let losses: BTreeSet<&str> = classes().filter_map(|class| how_lost(fleet, class)).collect();
-    let what = format!(
-        "`{}` is wider than {}, whose requests leave their countries if {}{}",
-        unmatched.value,
-        names.join(", "),
-        Vec::from_iter(losses).join(", or "),
-        if has_header { ENVOY_LIMIT } else { "" }
-    );
-    let hint = match fleet.strictest_class(service) {
-        Some(strictest) => format!("write `unmatched: {}`", fleet.classes[strictest.at()].name),
-        None => "remove `unmatched`, so that requests without a class get HTTP 451".to_owned(),
-    };
-    sink.warn(&doc.src, unmatched.line, "spec.unmatched", what, &hint);
-}
-
-/// Warns if a request that loses its class header or token can still select a wider class in another way.
-fn wider_selectors(service: ServiceIx, fleet: &Fleet, doc: &Doc<ServiceSpec>, sink: &mut Sink) {
-    let exposed = fleet.exposed_classes(service);
-    for &class in fleet.services[service.at()].classes.iter().filter(|class| !exposed.contains(class)) {
-        let Some(wider) = fleet.wider_class_without_header(class) else { continue };
-        let own = &fleet.classes[class.at()];
-        let Some(loss) = how_lost(fleet, own) else { continue };
-        let name = &own.name;
-        let wider = &fleet.classes[wider.at()].name;
-        let what = format!(
-            "requests of `{name}` that also match the wider class `{wider}` leave their countries if {loss}{ENVOY_LIMIT}"
-        );
-        let hint = format!("select `{wider}` by the same header or claim as `{name}`");
-        sink.warn(&doc.src, doc.name.line, "spec.classes", what, &hint);
-    }
-}
-
-/// How a request can lose the selector of `class` before a proxy classifies it.
-fn how_lost(fleet: &Fleet, class: &Class) -> Option<&'static str> {
-    let jwt = fleet.services[class.service.at()].jwt.as_ref();
-    match class.matched_by {
-        ClassMatch::Claim { .. } if jwt.is_some_and(|jwt| jwt.from.cookie.is_some()) => {
-            Some("the client sends no token, as when its cookie has expired")
+/// Reports the classes that a lost selector widens.
+fn wider_classes(raw: &Raw, fleet: &Fleet, sink: &mut Sink) {
+    for (index, doc) in raw.services.iter().enumerate() {
+        if let Some(unmatched) = &doc.spec.unmatched
+            && let Some(fault) = lost_selectors::wider_fallback(fleet, index.into())
+        {
+            sink.fault(&doc.src, unmatched.line, "spec.unmatched", fault.what, &fault.hint);
         }
-        ClassMatch::Header { .. } => Some("a hop drops the header"),
-        ClassMatch::Claim { .. } => Some("the token is not in `Authorization`, as with a cookie"),
-        ClassMatch::Host(_) => Some("they use another host or an IP address"),
-        ClassMatch::PathPrefix(_) => Some("a hop strips the path prefix"),
-        ClassMatch::ClientCertificate(_) => Some("the certificate is missing or has another name"),
-        ClassMatch::All => None,
+        for fault in lost_selectors::wider_selectors(fleet, index.into()) {
+            sink.fault(&doc.src, doc.name.line, "spec.classes", fault.what, &fault.hint);
+        }
     }
-}
-
-/// The class of clients that present no certificate, if it may be served somewhere that a class selected by
-/// certificate may not.
-fn class_without_certificate<'a>(service: &Service, fleet: &'a Fleet) -> Option<&'a Class> {
-    if !service.listener.settings.tls.as_ref()?.client_certificate_optional {
-        return None;
-    }
-    let fallback = &fleet.classes[service.unmatched?.at()];
-    let classes = service.classes.iter().map(|class| &fleet.classes[class.at()]);
-    let mut by_certificate = classes.filter(|class| matches!(class.matched_by, ClassMatch::ClientCertificate(_)));
-    by_certificate.any(|class| !fallback.permitted.is_within(&class.permitted)).then_some(fallback)
 }
 
 fn redirect_port(listener: &Listener) -> Option<u16> {

@@ -3,6 +3,7 @@
 use super::text::{country, host_port, unit};
 use super::{PartialFleet, SourcePosition, Tables, name, placeholder_name};
 use crate::diagnostic::Sink;
+use crate::faults::country_fault;
 use crate::raw::{AreaSpec, Doc, Raw, RegionSpec, VantageSpec};
 use crate::units;
 use std::collections::BTreeMap;
@@ -120,11 +121,9 @@ fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut PartialFleet, sink
         address_ranges: super::upstream::address_ranges(&spec.address_ranges, src, "spec.addressRanges", sink),
     };
     if code.is_some()
-        && let Some(what) = region.contradiction()
+        && let Some(fault) = country_fault(&region)
     {
-        let hint =
-            "correct it: residency follows the declaration, and reports are `incomplete` while the region is used";
-        sink.warn(src, spec.jurisdiction.line, "spec.jurisdiction", what, hint);
+        sink.fault(src, spec.jurisdiction.line, "spec.jurisdiction", fault.what, &fault.hint);
     }
     region
 }

@@ -1,6 +1,7 @@
 //! The default of `trustedHops` in new files, and its old meaning in stored ones.
 
 use super::*;
+use crate::faults::open_listeners;
 use tidegate_domain::{ListenerSettings, TrustedHops};
 
 const MINIMAL: &str = include_str!("../../examples/minimal/fleet.yaml");

@@ -227,31 +227,70 @@ fn redirect_out_of_the_fleet_is_a_warning() {
     assert!(loaded.warnings.iter().any(is_warning), "{:?}", loaded.warnings);
 }
 
-fn fallback_warning(loaded: &Loaded) -> Option<String> {
-    loaded.exposures.iter().find(|found| found.key.ends_with("unmatched")).map(ToString::to_string)
+fn fallback_fault(loaded: &Loaded) -> Option<String> {
+    loaded.faults.iter().find(|found| found.key.ends_with("unmatched")).map(ToString::to_string)
 }
 
 #[test]
-fn wider_unmatched_gets_a_warning_with_what_to_write_instead() {
+fn wider_unmatched_is_a_fault_with_what_to_write_instead() {
     for selector in [HOST, PATH, HEADER, TOKEN] {
-        let warning = fallback_warning(&shop(selector, "{ prefix: / }", WIDE_FALLBACK)).unwrap();
-        assert!(
-            warning.contains("`open` is wider than `eu`") && warning.ends_with("write `unmatched: eu`"),
-            "{warning}"
-        );
-        assert_eq!(fallback_warning(&shop(selector, "{ prefix: / }", "unmatched: eu")), None);
+        let fault = fallback_fault(&shop(selector, "{ prefix: / }", WIDE_FALLBACK)).unwrap();
+        assert!(fault.contains("`open` is wider than `eu`"), "{fault}");
+        assert!(fault.ends_with("narrow `open` to [DE, NL], or write `unmatched: eu`"), "{fault}");
+        assert_eq!(fallback_fault(&shop(selector, "{ prefix: / }", "unmatched: eu")), None);
     }
 }
 
 #[test]
-fn class_that_a_lost_header_would_widen_gets_a_warning_that_envoy_cannot_see_it() {
-    for (selector, count) in [(HEADER, 1), (TOKEN, 1), (HOST, 0), (PATH, 0)] {
-        for fallback in [WIDE_FALLBACK, "unmatched: eu"] {
-            let exposures = shop(selector, "{ prefix: / }", fallback).exposures;
-            let about_envoy = exposures.iter().filter(|found| found.what.contains("and cannot see that it did"));
-            assert_eq!(about_envoy.count(), count, "{selector} {fallback}: {exposures:?}");
-        }
+fn class_that_a_lost_header_would_widen_is_a_fault_that_envoy_cannot_see() {
+    for (selector, fallback, keys) in [
+        (HEADER, WIDE_FALLBACK, vec!["spec.unmatched", "spec.classes"]),
+        (TOKEN, WIDE_FALLBACK, vec!["spec.unmatched", "spec.classes"]),
+        (HEADER, "unmatched: eu", vec!["spec.classes"]),
+        (TOKEN, "unmatched: eu", vec!["spec.classes"]),
+        (HEADER, "", vec!["spec.classes"]),
+        (HOST, WIDE_FALLBACK, vec![]),
+        (PATH, WIDE_FALLBACK, vec![]),
+        (HOST, "unmatched: eu", vec![]),
+        (PATH, "unmatched: eu", vec![]),
+    ] {
+        let found = shop(selector, "{ prefix: / }", fallback).faults;
+        let about_envoy = found.iter().filter(|fault| fault.what.contains("and cannot see that it did"));
+        assert_eq!(about_envoy.map(|fault| fault.key.as_str()).collect::<Vec<_>>(), keys, "{selector} {fallback}");
     }
+}
+
+#[test]
+fn fault_of_a_lost_header_names_every_class_to_narrow() {
+    let classes = "  classes:
+    - { name: by-host, permitted: [DE, NL, US], match: { host: payroll.example } }
+    - { name: by-path, permitted: [NL, US], match: { pathPrefix: /b } }
+";
+    let found = load(edited(&[(SERVICE, "  classes:\n", classes)])).faults;
+    let of_eu = found.iter().filter(|fault| fault.what.starts_with("requests of `payroll/eu`"));
+    let hints: Vec<&str> = of_eu.map(|fault| fault.hint.as_str()).collect();
+    assert_eq!(hints.len(), 2, "{found:?}");
+    for expected in ["narrow `by-host` to [DE, NL], or select", "narrow `by-path` to [NL], or select"] {
+        assert!(hints.iter().any(|hint| hint.starts_with(expected)), "{hints:?}");
+    }
+}
+
+#[test]
+fn fault_of_a_lost_selector_stays_the_same_when_only_the_fallback_is_repaired() {
+    let known = faults(&shop(HEADER, "{ prefix: / }", WIDE_FALLBACK).fleet, &PolicyMask::default());
+    let found = faults(&shop(HEADER, "{ prefix: / }", "").fleet, &PolicyMask::default());
+    assert!(found.len() == 1 && found[0].is_among(&known), "{found:?}");
+}
+
+#[test]
+fn policy_that_leaves_the_fallback_wider_gets_a_warning_with_what_else_to_narrow() {
+    let mut fleet = shop(HOST, "{ prefix: / }", WIDE_FALLBACK).fleet;
+    let open = class(&fleet, "shop/open");
+    fleet.classes[open.at()].permitted = Permitted::Only(["DE", "NL"].map(country).into());
+    let mask = excluding(&fleet, "shop/eu", "NL");
+    assert_eq!(faults(&fleet, &mask), []);
+    let hints: Vec<String> = policy_warnings(&fleet, &mask).into_iter().map(|warning| warning.hint).collect();
+    assert_eq!(hints, ["narrow `open` to [DE], or write `unmatched: eu`"]);
 }
 
 #[test]
@@ -264,14 +303,15 @@ fn removing_the_cookie_of_a_token_that_selects_a_stricter_class_is_a_widening() 
         let widenings = compare(&with, &without).widenings;
         assert_eq!(widenings.len(), count, "{selector}: {widenings:?}");
         assert_eq!(compare(&without, &with).widenings, Vec::<String>::new(), "{selector}");
+        assert_eq!(compare(&without, &with).narrowings.len(), count, "{selector}");
     }
 }
 
 #[test]
-fn no_example_has_a_wider_unmatched() {
+fn no_example_has_a_fault() {
     for (name, files) in EXAMPLES {
         let loaded = load(files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())).collect());
-        assert_eq!(fallback_warning(&loaded), None, "{name}");
+        assert_eq!(loaded.faults, [], "{name}");
     }
 }
 
@@ -370,10 +410,13 @@ fn class_header_that_is_no_longer_trusted_is_a_widening_beside_a_wider_host() {
 }
 
 #[test]
-fn region_in_the_wrong_country_loads_with_a_warning() {
+fn region_in_the_wrong_country_loads_as_a_fault() {
     let loaded = load(edited(&[("places.yaml", "jurisdiction: BE", "jurisdiction: FR")]));
-    let is_contradiction = |what: &str| what.ends_with("is declared in FR, but its provider runs it in BE");
-    assert!(loaded.warnings.iter().any(|warning| is_contradiction(&warning.what)), "{:?}", loaded.warnings);
+    let expected = "gcp/europe-west1 is declared in FR, but its provider runs it in BE; write `jurisdiction: BE`";
+    let found = faults(&loaded.fleet, &PolicyMask::default());
+    assert!(found.len() == 1 && found[0].to_string().starts_with(expected), "{found:?}");
+    let errors = loaded.refuse_faults().unwrap_err().to_string();
+    assert!(errors.starts_with("error: places.yaml:") && errors.contains(expected), "{errors}");
 }
 
 #[test]

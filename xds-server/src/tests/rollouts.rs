@@ -80,6 +80,25 @@ impl Fixture {
         self.server.post("/v1/config/rollouts", Some(&self.admin), &body).await
     }
 
+    async fn reload(&mut self, edits: &[Edit<'_>]) -> Result<(StatusCode, String)> {
+        let documents = documents(edits).into_iter().map(|(name, text)| json!({"name": name, "text": text}));
+        let body = json!({"documents": documents.collect::<Value>(), "accept_gap": true, "reason": "a test"});
+        self.server.post("/v1/config/reload", Some(&self.admin), &body).await
+    }
+
+    /// Why a server with an empty store does not start on these files.
+    fn refusal_at_a_first_start(&self, edits: &[Edit<'_>]) -> Result<String> {
+        let dir = super::directory_of(documents(edits))?;
+        let refused = &self.server.app.metrics.widenings_refused;
+        let started = crate::start::initial_candidate(dir.path(), None, None, refused);
+        Ok(format!("{:#}", started.err().context("the server would start")?))
+    }
+
+    async fn has_alarm(&self, text: &str) -> Result<bool> {
+        let shown: tidegate_api::Status = self.server.get("/v1/status").await?;
+        Ok(shown.alarms.iter().any(|alarm| alarm.contains(text)))
+    }
+
     /// The active revision, after checking that a restart would load the same.
     fn active(&self) -> Result<Revision> {
         let active = self.server.app.model.latest().context("no model")?.fleet.revision;
@@ -224,15 +243,7 @@ async fn oversized_routes_are_refused_without_a_canary_and_at_a_first_start() ->
     assert!(text.contains("TG-2003") && text.contains(TOO_LARGE), "{text}");
     assert_eq!(fixture.active()?, revision(&[])?);
 
-    let dir = tempfile::tempdir()?;
-    for (name, text) in documents(&edits) {
-        let file = dir.path().join(name);
-        std::fs::create_dir_all(file.parent().context("no directory")?)?;
-        std::fs::write(file, text)?;
-    }
-    let started =
-        crate::start::initial_candidate(dir.path(), None, None, &fixture.server.app.metrics.widenings_refused);
-    let error = format!("{:#}", started.err().context("the server would start")?);
+    let error = fixture.refusal_at_a_first_start(&edits)?;
     assert!(error.contains(TOO_LARGE), "{error}");
     Ok(())
 }
@@ -245,5 +256,119 @@ async fn stored_revision_with_oversized_routes_can_be_narrowed() -> Result<()> {
     let (status, text) = fixture.apply(&[ONLY_DE, large], &["accept_gap", "at_once"]).await?;
     assert!(status == StatusCode::OK && text.contains(&format!("still to fix: {TOO_LARGE}")), "{text}");
     assert_eq!(fixture.active()?, revision(&[ONLY_DE, large])?);
+    Ok(())
+}
+
+const AT_ONCE: &[&str] = &["accept_gap", "at_once"];
+/// A policy that forbids the Netherlands to the class `eu` alone.
+const POLICY_WITHOUT_NL: Edit = (
+    tidegate_config::DEFAULT_POLICY,
+    r#"package tidegate.residency
+default decision := {"allow": true, "reason": ""}
+decision := {"allow": false, "reason": "an audit"} if {
+    input.class == "eu"
+    input.place.jurisdiction == "NL"
+}
+"#,
+);
+
+/// An edit that is known to take requests abroad, and a part of its fault's message.
+struct KnownLeak {
+    edit: Edit<'static>,
+    message: &'static str,
+}
+
+const KNOWN_LEAKS: [KnownLeak; 3] = [
+    KnownLeak {
+        edit: ("jurisdiction: BE", "jurisdiction: NL"),
+        message: "gcp/europe-west1 is declared in NL, but its provider runs it in BE",
+    },
+    KnownLeak {
+        edit: ("  routes:\n", "  unmatched: open\n  routes:\n"),
+        message: "the `unmatched` class `open` is wider than `eu`",
+    },
+    KnownLeak {
+        edit: ("{ header: { name: x-residency-class, value: open } }", "{ pathPrefix: /open }"),
+        message: "requests of `payroll/eu` that also match the wider class `open` leave their countries",
+    },
+];
+
+#[tokio::test]
+async fn known_leak_is_refused_by_an_apply_a_reload_and_a_first_start() -> Result<()> {
+    for KnownLeak { edit, message } in KNOWN_LEAKS {
+        let mut fixture = Fixture::new()?;
+        let (_, applied) = fixture.apply(&[edit], AT_ONCE).await?;
+        assert!(applied.contains("TG-2003") && applied.contains(message), "{applied}");
+        let (_, reloaded) = fixture.reload(&[edit]).await?;
+        assert!(reloaded.contains("TG-2003") && reloaded.contains(message), "{reloaded}");
+        assert_eq!(fixture.active()?, revision(&[])?);
+        let error = fixture.refusal_at_a_first_start(&[edit])?;
+        assert!(error.contains(message), "{error}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn stored_leak_starts_under_an_alarm_and_refuses_every_change_but_a_narrowing() -> Result<()> {
+    for KnownLeak { edit, message } in KNOWN_LEAKS {
+        let mut fixture = Fixture::running(&[edit])?;
+        assert!(fixture.has_alarm(message).await?, "{message}");
+        let dir = super::directory_of(documents(&[edit]))?;
+        let stored = persist::documents(&*fixture.server.app.store)?;
+        crate::start::initial_candidate(dir.path(), stored, None, &fixture.server.app.metrics.widenings_refused)?;
+        let (_, text) = fixture.apply(&[edit, LARGER], AT_ONCE).await?;
+        assert!(text.contains("TG-2003") && text.contains(message), "{text}");
+
+        let (status, text) = fixture.apply(&[edit, POLICY_WITHOUT_NL], AT_ONCE).await?;
+        assert!(status == StatusCode::OK && text.contains("still to fix"), "{text}");
+        let narrowed = [edit, POLICY_WITHOUT_NL, ONLY_DE];
+        let (_, text) = fixture.apply(&narrowed, AT_ONCE).await?;
+        assert_eq!(fixture.active()?, revision(&narrowed)?, "{text}");
+        let narrower = [edit, POLICY_WITHOUT_NL, ONLY_DE, ("[SG, US, DE, NL]", "[US, DE, NL]")];
+        let (_, text) = fixture.reload(&narrower).await?;
+        assert_eq!(fixture.active()?, revision(&narrower)?, "{text}");
+        assert!(fixture.has_alarm(message).await?, "{message}");
+    }
+    Ok(())
+}
+
+/// Puts a service in front of the example's, whose fallback `rest` has the same countries as its class `eu`.
+const WITH_SHOP: Edit = (
+    SERVICE_START,
+    "apiVersion: tidegate/v1
+kind: Service
+name: shop
+spec:
+  listener: { name: shop, address: 0.0.0.0, port: 10001, trustedHops: [] }
+  unmatched: rest
+  classes:
+    - { name: eu, permitted: [NL, DE], match: { pathPrefix: /eu } }
+    - { name: rest, permitted: [NL, DE], match: { pathPrefix: /rest } }
+  endpoints: [{ region: aws/eu-central-1, host: 127.0.11.99, port: 8080 }]
+---
+# The service, its residency classes",
+);
+const NARROW_THE_FALLBACK: &str = "narrow `rest` to [DE], or write `unmatched: eu`";
+
+#[tokio::test]
+async fn narrowing_that_leaves_the_fallback_wider_says_what_else_to_narrow() -> Result<()> {
+    let eu = ("name: eu, permitted: [NL, DE]", "name: eu, permitted: [DE]");
+    let rest = ("name: rest, permitted: [NL, DE]", "name: rest, permitted: [DE]");
+    let mut fixture = Fixture::running(&[WITH_SHOP])?;
+    let (_, text) = fixture.apply(&[WITH_SHOP, eu], AT_ONCE).await?;
+    assert!(text.contains(NARROW_THE_FALLBACK) && text.contains("NOT in force"), "{text}");
+    assert_eq!(fixture.active()?, revision(&[WITH_SHOP])?);
+    let (_, text) = fixture.apply(&[WITH_SHOP, eu, rest], AT_ONCE).await?;
+    assert_eq!(fixture.active()?, revision(&[WITH_SHOP, eu, rest])?, "{text}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn policy_that_leaves_the_fallback_wider_is_applied_under_an_alarm() -> Result<()> {
+    let mut fixture = Fixture::running(&[WITH_SHOP])?;
+    assert!(!fixture.has_alarm(NARROW_THE_FALLBACK).await?);
+    let (status, text) = fixture.apply(&[WITH_SHOP, POLICY_WITHOUT_NL], AT_ONCE).await?;
+    assert!(status == StatusCode::OK && text.contains(NARROW_THE_FALLBACK), "{text}");
+    assert!(fixture.has_alarm(NARROW_THE_FALLBACK).await?);
     Ok(())
 }
