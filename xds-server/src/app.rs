@@ -423,6 +423,7 @@ fn new_cells(
         claimant: Claimant::new(flags),
         server_name: flags.name.clone(),
         is_in_cell: flags.cell.is_some(),
+        config_dir: flags.config.clone(),
         store: Arc::clone(store),
         global: Arc::clone(global),
         model: model.clone(),

@@ -110,7 +110,7 @@ pub fn main(assets: &'static Assets) -> Result<()> {
         }
         None => {
             tidegate_process::log::init(cli.serve.log_format, "info");
-            if cli.serve.global.run_command(cli.serve.insecure_plaintext)? {
+            if cli.serve.global.run_command(cli.serve.config.as_deref(), cli.serve.insecure_plaintext)? {
                 return Ok(());
             }
             let runtime =

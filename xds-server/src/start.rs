@@ -118,7 +118,12 @@ pub(crate) async fn restore(flags: Serve, backup: PathBuf) -> Result<()> {
         if flags.confirm_residency {
             residency::confirm(&*store)?;
         }
-        if let Some(dir) = &flags.config {
+        if residency::has_cells(&*store)? {
+            println!(
+                "a cell takes its countries from the global store; if that is lost too, give --restore-global your \
+                 current files as --config"
+            );
+        } else if let Some(dir) = &flags.config {
             for line in residency::compare_with_files(&*store, dir, clock::wall())? {
                 println!("{line}");
             }

@@ -19,6 +19,9 @@ const IDENTITY: &str = "cells/fleet-id";
 /// of the chunk. Documents are written before their head, and the digest keeps two cells that race for one sequence
 /// from overwriting each other's chunks.
 const DOCUMENTS: &str = "cells/documents/";
+/// The prefix of the files that an operator gave to a restore. The keys continue with the store's incarnation, because
+/// a backup brings back those of earlier restores, and with the number of the chunk.
+const RESTORE_FILES: &str = "cells/restore-files/";
 const LAYOUTS: &str = "cells/layouts/";
 /// Documents can be larger than the store's limit of 64 KiB for one value, so they are stored in chunks.
 const CHUNK_BYTES: usize = 60 * 1024;
@@ -54,7 +57,8 @@ pub enum GlobalError {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Stamped<T> {
     value: T,
-    /// `None` for a head that a cell wrote back after a restore, because another cell may hold a newer one still.
+    /// `None` for a head that a cell wrote back after a restore, because another cell may hold a newer one still. Also
+    /// for an eviction before [the comparison](awaits_comparison) that follows a restore.
     incarnation: Option<u64>,
 }
 
@@ -73,6 +77,11 @@ impl StoredHead {
     fn check_used(&self, state: &CellState) -> Result<(), GlobalError> {
         let is_new = self.modified.is_none() && self.incarnation == Incarnation::default();
         if is_new && state.head.has_cells() { Err(GlobalError::Empty) } else { Ok(()) }
+    }
+
+    /// Whether the head is from a backup, and the cell knows of no other that would remember a later one.
+    fn may_lack_narrowing(&self, state: &CellState) -> bool {
+        self.is_restored && state.joins_without_active_peer()
     }
 }
 
@@ -127,10 +136,42 @@ fn documents_prefix(head: &Head) -> String {
     format!("{DOCUMENTS}{:016x}-{}/", head.revised, head.configuration.documents)
 }
 
+fn write_chunks(store: &dyn GlobalStore, prefix: &str, documents: &[u8]) -> Result<(), StoreError> {
+    for (number, chunk) in codec::compress(documents).chunks(CHUNK_BYTES).enumerate() {
+        store.txn(Txn::of(vec![Op::put(format!("{prefix}{number:06}"), chunk)]))?;
+    }
+    Ok(())
+}
+
+/// The chunks, joined but still compressed.
+fn read_chunks(store: &dyn GlobalStore, prefix: &str) -> Result<Vec<u8>, StoreError> {
+    Ok(store.range(prefix)?.into_iter().flat_map(|(_, row)| row.value).collect())
+}
+
+fn restore_files_prefix(store: &dyn GlobalStore) -> Result<String, GlobalError> {
+    Ok(format!("{RESTORE_FILES}{:016x}/", incarnation(store)?.0))
+}
+
+/// Stores the encoded files with which cells are to [compare](awaits_comparison) the head of this restored store.
+pub fn save_restore_files(store: &dyn GlobalStore, documents: &[u8]) -> Result<(), GlobalError> {
+    for (key, _) in store.range(RESTORE_FILES)? {
+        store.txn(Txn::of(vec![Op::delete(key)]))?;
+    }
+    Ok(write_chunks(store, &restore_files_prefix(store)?, documents)?)
+}
+
+/// Reads what [`save_restore_files`] has stored since the last restore, if anything.
+pub fn restore_files(store: &dyn GlobalStore) -> Result<Option<Vec<u8>>, GlobalError> {
+    let bytes = read_chunks(store, &restore_files_prefix(store)?)?;
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(codec::decompress(&bytes)?))
+}
+
 /// Reads the encoded documents of `head`. Fails if a later head has replaced them.
 pub fn documents(store: &dyn GlobalStore, head: &Head) -> Result<Vec<u8>, GlobalError> {
-    let bytes: Vec<u8> = store.range(&documents_prefix(head))?.into_iter().flat_map(|(_, row)| row.value).collect();
-    let documents = codec::decompress(&bytes)?;
+    let documents = codec::decompress(&read_chunks(store, &documents_prefix(head))?)?;
     if codec::digest(&documents) != head.configuration.documents {
         return Err(DecodeError::Malformed("the documents do not match their digest".to_owned()).into());
     }
@@ -145,11 +186,8 @@ fn write(
     head: &Stamped<&Head>,
     documents: Option<&[u8]>,
 ) -> Result<(), GlobalError> {
-    let prefix = documents_prefix(head.value);
     if let Some(documents) = documents {
-        for (number, chunk) in codec::compress(documents).chunks(CHUNK_BYTES).enumerate() {
-            store.txn(Txn::of(vec![Op::put(format!("{prefix}{number:06}"), chunk)]))?;
-        }
+        write_chunks(store, &documents_prefix(head.value), documents)?;
     }
     let unchanged = found.modified.map_or(Condition::Absent, Condition::Modified);
     let mut txn = Txn::of(vec![Op::put(HEAD, codec::encode(head))]).when(HEAD, unchanged);
@@ -207,9 +245,24 @@ pub fn commit(
     }
     let increase = if found.is_restored { RESTORE_GAP } else { 1 };
     let sequence = found.head.sequence.max(state.head.sequence) + increase;
+    // An eviction ends the wait for a lost cell, and must not skip the comparison that comes after that wait.
+    let stays_restored = found.may_lack_narrowing(state) && matches!(change, HeadChange::Evict { .. });
+    let stamp = if stays_restored { None } else { Some(found.incarnation.0) };
     let head = state.next_head(change, sequence, wall);
-    write(store, &found, &Stamped { value: &head, incarnation: Some(found.incarnation.0) }, documents)?;
+    write(store, &found, &Stamped { value: &head, incarnation: stamp }, documents)?;
     Ok(head)
+}
+
+/// Whether the store was restored, and all cells have answered that they are joining too. Nobody then knows whether a
+/// later head narrowed residency, so [`poll`] registers no cell and none publishes. The caller ends that by committing
+/// the head's configuration again, limited to what the operator's files permit.
+pub fn awaits_comparison(store: &dyn GlobalStore, state: &CellState) -> Result<bool, GlobalError> {
+    let has_heard_all = state.joins_without_active_peer() && state.message().is_some() && state.awaited().is_empty();
+    if !has_heard_all {
+        return Ok(false);
+    }
+    let found = read(store)?;
+    Ok(found.may_lack_narrowing(state) && found.head == state.head)
 }
 
 /// Returns the newest head, after making the writes that need no operator: the first head, this cell's registration, and
@@ -237,7 +290,7 @@ pub fn poll(
     } else if found.head.sequence == 0 {
         let (configuration, documents) = running()?;
         commit(store, proposer, HeadChange::Configure(configuration), Some(&documents))
-    } else if state.is_registered() {
+    } else if state.is_registered() || found.may_lack_narrowing(state) {
         Ok(found.head)
     } else {
         commit(store, proposer, HeadChange::Join, None)

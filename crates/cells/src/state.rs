@@ -315,15 +315,23 @@ impl CellState {
         self.head.members.get(&self.name).is_some_and(is_own) && self.head.founder.as_ref() != Some(&self.name)
     }
 
-    /// The cells that a joining cell has yet to hear. A report counts only if it names this incarnation, because an
-    /// earlier one may lack what happened since. It must not show a newer head either, because this cell has to adopt
-    /// that first.
+    /// The cells that a joining cell has yet to hear.
     #[must_use]
     pub fn awaited(&self) -> Vec<&str> {
-        let has_answered = |report: &Report| {
-            report.known.get(&self.name) == Some(&self.own.version.incarnation) && report.head <= self.head.sequence
-        };
+        let has_answered = |report: &Report| self.is_answered_by(report);
         self.others().filter(|(_, report)| !report.is_some_and(has_answered)).map(|(name, _)| name).collect()
+    }
+
+    /// A report counts only if it names this incarnation, because an earlier one may lack what happened since. It must
+    /// not show a newer head either, because this cell has to adopt that first.
+    fn is_answered_by(&self, report: &Report) -> bool {
+        report.known.get(&self.name) == Some(&self.own.version.incarnation) && report.head <= self.head.sequence
+    }
+
+    /// Whether this cell is joining, and no active cell has answered it. All cells may then have lost their stores, and
+    /// with them every head that came after a backup.
+    pub(crate) fn joins_without_active_peer(&self) -> bool {
+        self.phase == Phase::Joining && !self.peers.values().any(|report| report.active && self.is_answered_by(report))
     }
 
     /// Takes in what the edges and the other cells have reported, and answers it. The result equals `self` if there is

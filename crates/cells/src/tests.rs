@@ -2,5 +2,6 @@
 
 mod confirmation;
 mod format;
+mod restore;
 mod sim;
 mod simulation;

@@ -1,10 +1,10 @@
-//! Cells that are given different global stores, and a cell of another fleet that is given this one's.
+//! Cells that are given different global stores or a restored one, and a cell of another fleet that is given this one's.
 
 use anyhow::{Result, ensure};
 use std::fs;
 use std::net::SocketAddr;
 use std::process::Command;
-use tidegate_api::Cells;
+use tidegate_api::{Cells, Status};
 use tidegate_e2e::installation::{Installation, Server, ServerOptions};
 use tidegate_e2e::testbed::{LISTEN_IP, free};
 use tidegate_e2e::{TestEtcd, program};
@@ -144,4 +144,58 @@ async fn cells_that_started_apart_claim_no_enforcement_and_keep_their_heads() ->
     fs::remove_file(fleet.files.file("store-two.newest"))?;
     let _two = fleet.spawn("two", &right)?;
     await_agreement(&one).await
+}
+
+#[cfg(feature = "slow")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn loss_of_every_store_brings_back_no_country_until_it_is_confirmed() -> Result<()> {
+    let Some(cluster) = TestEtcd::start().await? else { return Ok(()) };
+    let fleet = TwoCells::new()?;
+    let dir = fleet.files.file("fleet").display().to_string();
+    let backup = fleet.files.file("global.backup").display().to_string();
+    let service = fleet.files.file("fleet/service.yaml");
+    let wide = fs::read_to_string(&service)?;
+    let narrow = wide.replace("[DE, NL]", "[DE]");
+    let run = |flags: &[&str]| -> Result<()> {
+        let output = Command::new(program("xds-server")?).args(flags).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(())
+    };
+    let lost = cluster.etcd.store_url("/lost");
+    let one = fleet.spawn("one", &lost)?;
+    let two = fleet.spawn("two", &lost)?;
+    await_agreement(&one).await?;
+    run(&["--global-store", &lost, "--backup-global", &backup])?;
+    drop((one, two));
+
+    // The current files are given to the restore, while the servers' are old, and then only to the servers.
+    for is_given_to_restore in [true, false] {
+        for cell in ["one", "two"] {
+            fs::remove_dir_all(fleet.files.file(&format!("store-{cell}")))?;
+            fs::remove_file(fleet.files.file(&format!("store-{cell}.newest")))?;
+        }
+        fs::write(&service, &narrow)?;
+        let restored = cluster.etcd.store_url(&format!("/restored-{is_given_to_restore}"));
+        if is_given_to_restore {
+            run(&["--global-store", &restored, "--restore-global", &backup, "--config", &dir])?;
+            fs::write(&service, &wide)?;
+        } else {
+            run(&["--global-store", &restored, "--restore-global", &backup])?;
+        }
+        let servers = [fleet.spawn("one", &restored)?, fleet.spawn("two", &restored)?];
+        let withholds =
+            |status: Status| status.alarms.iter().any(|alarm| alarm.contains("shop/eu is not served in NL"));
+        for server in &servers {
+            server.await_json(&["status"], withholds).await?;
+        }
+        await_agreement(&servers[0]).await?;
+
+        fs::write(&service, &narrow)?;
+        let apply = ["config", "apply", &dir, "--yes", "--accept-gap", "--at-once", "--reason", "restored"];
+        servers[0].tidegate(&apply).await?;
+        for server in &servers {
+            server.await_json(&["status"], |status: Status| !withholds(status)).await?;
+        }
+    }
+    Ok(())
 }

@@ -3,13 +3,14 @@
 
 use super::store_identity::Admission;
 use super::{CellDependencies, Cells};
+use crate::backup::residency::{self, LimitedHead};
 use crate::runtime::{clock, lock};
 use anyhow::{Context, Result};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidegate_cells::global::{self, GlobalError, Proposer};
-use tidegate_cells::{Author, CellState, Configuration, Head, Phase};
+use tidegate_cells::{Author, CellState, Configuration, Head, HeadChange, Phase};
 use tidegate_controller::{Candidate, CellInput, CellSnapshot, HeadProposal, Input, Model, keys, persist};
 use tidegate_domain::Fleet;
 
@@ -60,7 +61,10 @@ pub(super) async fn follow(cells: Arc<Cells>, loader: Arc<dyn ConfigurationLoade
         let polling = cell.clone();
         let builder = Arc::clone(&loader);
         let checked_poll = move || match shared.agreement.check(&shared.deps, &*builder, &model, &polling.state) {
-            Admission::Admitted => Poll::Done(poll(&shared, &model, &polling).map(Box::new)),
+            Admission::Admitted => match limit_restored_head(&shared.deps, &model, &polling) {
+                Ok(()) => Poll::Done(poll(&shared, &model, &polling).map(Box::new)),
+                Err(error) => Poll::Skipped(Some(format!("{error:#}"))),
+            },
             Admission::Pending => Poll::Skipped(None),
             Admission::Refused(why) => Poll::Skipped(Some(why)),
         };
@@ -124,6 +128,29 @@ fn set_unusable(cells: &Cells, why: Option<String>) {
     {
         tracing::error!("this cell cannot follow the global store: {why}");
     }
+}
+
+/// Commits the limits that cells wait for once they have all been lost together with the global store. Fails if the
+/// files cannot be compared. The poll that follows reports a store that does not answer. Blocks.
+fn limit_restored_head(deps: &CellDependencies, model: &Model, cell: &CellSnapshot) -> Result<()> {
+    let store = &*deps.global;
+    if !model.is_leader || !global::awaits_comparison(store, &cell.state).unwrap_or(false) {
+        return Ok(());
+    }
+    let dir = deps.config_dir.as_deref().context("--config DIR is required")?;
+    let LimitedHead { configuration, documents, lines } = residency::limit_head(store, &cell.state.head, dir)
+        .context("it was restored, and its configuration cannot be compared with the files")?;
+    let proposer = Proposer { state: &cell.state, agreeing: &cell.agreeing, wall: clock::wall() };
+    match global::commit(store, proposer, HeadChange::Configure(configuration), Some(&documents)) {
+        Ok(_) => {
+            for line in lines {
+                tracing::warn!("after the restore: {line}");
+            }
+        }
+        // Another cell may have been first. Otherwise the next poll tries again.
+        Err(error) => tracing::debug!("cannot commit the limits after the restore: {error}"),
+    }
+    Ok(())
 }
 
 /// Reads the head. The leader's poll may also write, such as the first head of a new fleet; a follower's never does.

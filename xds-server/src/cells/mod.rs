@@ -29,6 +29,7 @@ use crate::runtime::{InputSender, ModelWatch, Task};
 use anyhow::{Result, bail};
 use futures::FutureExt;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use tidegate_controller::{CellInput, Input, LoadedState, Model, Now};
@@ -45,6 +46,8 @@ pub(crate) struct CellDependencies {
     pub(crate) claimant: Claimant,
     /// Whether `--cell` is given.
     pub(crate) is_in_cell: bool,
+    /// `--config`, with which a restored head is compared.
+    pub(crate) config_dir: Option<PathBuf>,
     /// The cell's own store.
     pub(crate) store: Arc<dyn Store>,
     /// Holds the head, and the layouts of workers with their lock.

@@ -1,5 +1,6 @@
 //! `--backup-global` and `--restore-global`.
 
+use crate::backup::residency;
 use crate::runtime::clock;
 use anyhow::{Context, Result};
 use std::fs::File;
@@ -23,10 +24,23 @@ pub(super) fn write(store: &dyn GlobalStore, path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Blocks.
-pub(super) fn restore(store: &dyn GlobalStore, path: &Path) -> Result<()> {
+/// `config` is the directory with the operator's current files. Blocks.
+pub(super) fn restore(store: &dyn GlobalStore, path: &Path, config: Option<&Path>) -> Result<()> {
+    // Files that cannot be used are reported while the store is still empty.
+    let files = config.map(residency::load_files).transpose().context("nothing was restored")?;
     let failed = || format!("{} cannot be restored", path.display());
     let records = backup::restore(File::open(path).with_context(failed)?, store, clock::wall()).with_context(failed)?;
+    if let Some(files) = files {
+        let unfinished = "the restore did not finish: run it again with an unused prefix";
+        for line in residency::leave_files_for_cells(store, files).context(unfinished)? {
+            println!("unless a cell has kept its store, {line}");
+        }
+    } else if tidegate_cells::global::head(store).is_ok_and(|head| head.has_cells()) {
+        println!(
+            "unless a cell has kept its store, the first to join will withhold each country that its --config does not \
+             permit"
+        );
+    }
     println!("restored {}; start the agents and servers with this store", counted(records, "database record"));
     // The restore is complete, so a failed read must not make it look failed. `tidegate check` has the notice too.
     if matches!(store.get(access_tokens::VERSION), Ok(Some(_))) {

@@ -2,7 +2,7 @@
 
 use super::backup;
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidegate_global::{GlobalStore, on_first_use, over};
 use tidegate_store_consul::{Consul, ConsulAccess, ConsulLocation};
@@ -35,6 +35,8 @@ pub(crate) struct Flags {
     backup_global: Option<PathBuf>,
     /// Restore the database records, locks and cells' records from a file of --backup-global or `tidegate store backup` into the unused
     /// store given by --global-store, then exit. Stop all database agents first.
+    /// If all cells have lost their stores too, traffic goes only to countries that both the backup and --config permit,
+    /// until an admin applies a configuration. Without --config here, the first cell to join compares its own.
     #[arg(long, value_name = "FILE", requires = "global_store", conflicts_with = "restore")]
     restore_global: Option<PathBuf>,
 }
@@ -50,11 +52,15 @@ impl Flags {
     }
 
     /// Runs `--backup-global` or `--restore-global`, and returns whether either was given. Blocks.
-    pub(crate) fn run_command(&self, insecure_plaintext: bool) -> Result<bool> {
+    pub(crate) fn run_command(&self, config: Option<&Path>, insecure_plaintext: bool) -> Result<bool> {
         let Some(file) = self.backup_global.as_ref().or(self.restore_global.as_ref()) else { return Ok(false) };
         let store = self.open(insecure_plaintext)?.context("--global-store is required")?;
-        let command = if self.backup_global.is_some() { backup::write } else { backup::restore };
-        command(&*store, file).map(|()| true)
+        if self.backup_global.is_some() {
+            backup::write(&*store, file)?;
+        } else {
+            backup::restore(&*store, file, config)?;
+        }
+        Ok(true)
     }
 
     /// Checks the flags and the files that they name, without contacting the store. `None` without `--global-store`.

@@ -4,7 +4,7 @@ use super::{CAPACITY, CELLS, COUNTRIES, LIMIT, POOL, REPLICAS, RESOURCES, WORKER
 use super::{Documents, Mutation, Outcome, Packet, Plan, World, region_of};
 use crate::global::{self, Proposer};
 use crate::workers::{LOCK, Layout, SiteFacts, Worker};
-use crate::{Acknowledged, Author, CellState, Configuration, Facts, Head, Inbox, Message, Phase};
+use crate::{Acknowledged, Author, CellState, Configuration, Facts, Head, HeadChange, Inbox, Message, Phase};
 use crate::{Resource, Want, codec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -130,7 +130,14 @@ impl World {
             global::head(&*self.global)
         } else {
             let proposer = Proposer { state: &state, agreeing: &agreeing, wall: self.wall(cell) };
-            global::poll(&*self.global, proposer, || Ok(self.cells[cell].stored.documents.configuration()))
+            let running = &self.cells[cell].stored.documents;
+            if global::awaits_comparison(&*self.global, &state).unwrap_or(false) {
+                // There are no files to compare with, so nothing is withheld.
+                let (configuration, documents) = running.configuration();
+                global::commit(&*self.global, proposer, HeadChange::Configure(configuration), Some(&documents))
+            } else {
+                global::poll(&*self.global, proposer, || Ok(running.configuration()))
+            }
         };
         if let Some(head) = polled.ok().filter(|head| state.is_behind(head))
             && let Ok(documents) = global::documents(&*self.global, &head)
