@@ -447,6 +447,21 @@ groups:
           summary: "{{ $labels.workload }} has pods in {{ $labels.cluster }}, which residency forbids"
           description: They may read the class's data directly. A gateway in front of a ready one gets no requests for the workload.
           runbook: docs/runbooks/forbidden-pods.md
+      - alert: TidegateDatabaseAbroad
+        expr: tidegate_databases_abroad > 0
+        labels: { severity: page }
+        annotations:
+          summary: "A database is in use in a forbidden country, says {{ $labels.instance }}"
+          description: A member there cannot leave, or waits for an admin. `tidegate evacuation show residency` says why.
+          runbook: docs/runbooks/evacuation.md
+      - alert: TidegateEvacuationOpen
+        expr: tidegate_evacuation_open > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Data may remain in a forbidden country, says {{ $labels.instance }}"
+          description: The residency report cannot say `within` until it is gone. `tidegate evacuation show residency` lists it.
+          runbook: docs/runbooks/evacuation.md
       - alert: TidegateLongUnknown
         expr: tidegate_alarms{kind="long_unknown"} > 0
         for: 30s

@@ -610,6 +610,36 @@ tests:
               summary: 's1 runs a configuration that has a fault'
               description: 'It keeps serving, but only a narrowing of residency can be applied without the fix. `tidegate status` names the fix.'
               runbook: 'docs/runbooks/bad-rollout.md'
+  - name: TidegateDatabaseAbroad fires
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_databases_abroad{instance="s1"}', values: '0x24 1x56' }
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: TidegateDatabaseAbroad
+      - eval_time: 4m
+        alertname: TidegateDatabaseAbroad
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "page" }
+            exp_annotations:
+              summary: 'A database is in use in a forbidden country, says s1'
+              description: 'A member there cannot leave, or waits for an admin. `tidegate evacuation show residency` says why.'
+              runbook: 'docs/runbooks/evacuation.md'
+  - name: TidegateEvacuationOpen fires
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_evacuation_open{instance="s1"}', values: '0x24 1x56' }
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: TidegateEvacuationOpen
+      - eval_time: 4m
+        alertname: TidegateEvacuationOpen
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "ticket" }
+            exp_annotations:
+              summary: 'Data may remain in a forbidden country, says s1'
+              description: 'The residency report cannot say `within` until it is gone. `tidegate evacuation show residency` lists it.'
+              runbook: 'docs/runbooks/evacuation.md'
   - name: TidegateAddressRefused fires
     interval: 5s
     input_series:

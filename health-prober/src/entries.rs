@@ -121,6 +121,7 @@ async fn probe_dns(name: EntryName, delay: Duration, results: Results) {
         update(&results, &name, |result| {
             result.host = found.host;
             result.dns_servers = found.dns_servers;
+            result.given_out = found.given_out;
         });
         next_round.await;
     }

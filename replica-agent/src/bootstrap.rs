@@ -29,7 +29,11 @@ pub(crate) async fn bootstrap(args: BootstrapArgs) -> anyhow::Result<()> {
         phase,
         primary: Some(primary),
         tried: MemberSet::NONE,
-        membership: DatabaseMembership { members, acknowledged: MemberSet::only(primary), leaving: MemberSet::NONE },
+        membership: DatabaseMembership {
+            members,
+            acknowledged: MemberSet::only(primary),
+            ..DatabaseMembership::default()
+        },
         sample: None,
         sync: SyncMode { quorum, standbys: MemberSet::NONE },
         fenced_by: FencedBy::Lease,

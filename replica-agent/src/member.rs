@@ -77,3 +77,15 @@ pub(crate) struct ReplicationLogin {
 pub(crate) fn slot_name(member: MemberId) -> String {
     format!("tidegate_{}", member.0)
 }
+
+/// The start of the option with which a member names its slot, and so its number, in each connection. A primary thereby
+/// recognises a member that its own file no longer lists. PostgreSQL ignores the setting.
+pub(crate) const SLOT_OPTION: &str = "-c tidegate.slot=";
+/// The start of the `application_name` of a member's tools. The member's name follows.
+pub(crate) const TOOL_PREFIX: &str = "replica-agent:";
+
+/// The member that the `options` of a connection name.
+pub(crate) fn member_in_options(options: &str) -> Option<MemberId> {
+    let (_, slot) = options.rsplit_once(SLOT_OPTION)?;
+    slot.strip_prefix("tidegate_")?.parse().ok().map(MemberId)
+}

@@ -5,17 +5,15 @@ use crate::client::Client;
 use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT};
 use crate::output::stdout_error;
 use crate::ui::progress::{Progress, StatusLine};
-use crate::ui::{
-    age, out, percent, print_each, print_json, print_marked, print_name_changes, shares, show, table, when,
-};
+use crate::ui::{age, out, percent, print_done, print_each, print_json, print_name_changes, shares, show, table, when};
 use clap::ValueEnum;
 use serde::Serialize;
 use std::io::IsTerminal;
 use std::time::Duration;
 use tidegate_api::render::plain_label;
 use tidegate_api::{
-    AutomationRequest, Done, DrainAnswer, DrainRequest, DrainState, Drains, JoinToken, JoinTokenRequest,
-    ProviderApiRequest, RampRequest, RestoreRequest,
+    AutomationRequest, DrainAnswer, DrainRequest, DrainState, Drains, JoinToken, JoinTokenRequest, ProviderApiRequest,
+    RampRequest, RestoreRequest,
 };
 use tidegate_domain::Scope;
 use tokio::time::Instant;
@@ -27,6 +25,7 @@ pub(crate) async fn drain(client: &Client, out: Output, args: &Drain) -> Result<
         for_ms: args.for_ms,
         grace_ms: Some(args.grace),
         break_glass: args.break_glass,
+        keep_databases: args.keep_databases,
         reason: args.reason.clone(),
         dry_run: args.dry_run,
     };
@@ -114,6 +113,7 @@ fn print_answer(answer: &DrainAnswer) {
         out!("{}", table(&["CLASS", "CLIENTS", "NOW", "AFTERWARDS"], rows));
     }
     print_name_changes(&answer.names, "NOW", "AFTERWARDS");
+    crate::evacuation::print_items(&answer.items);
     if answer.id != 0 {
         eprintln!("drain #{}; watch its progress with `tidegate drains -w`", answer.id);
     } else if !answer.changed {
@@ -326,8 +326,4 @@ pub(crate) async fn automation(client: &Client, out: Output, args: &Automation) 
     let kind = value_name(&args.only);
     let request = AutomationRequest { action, kind, for_ms: args.for_ms, reason: args.reason.clone() };
     show(out, &client.post("/v1/automation", &request).await?, print_done)
-}
-
-pub(crate) fn print_done(done: &Done) {
-    print_marked(if done.changed { "done" } else { "no change" }, &done.messages);
 }

@@ -2,8 +2,7 @@
 
 use crate::args::Output;
 use crate::args::approval::{ApprovalAnswer, ApprovalVerb};
-use crate::cells::path_segment;
-use crate::client::Client;
+use crate::client::{Client, path_segment};
 use crate::diff::print_change;
 use crate::failure::Failure;
 use crate::ui::{lines, out, print_each, print_page, show, table, when};

@@ -8,6 +8,7 @@ pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod dns;
 pub(crate) mod drill;
+pub(crate) mod evacuation;
 pub(crate) mod fleet;
 pub(crate) mod generate;
 pub(crate) mod hand_back;
@@ -226,6 +227,9 @@ pub(crate) enum Verb {
     Restore(Restore),
     /// List active drains and their progress.
     Drains,
+    /// Show everything that a drain, a drill or residency takes out of a location, and attest what cannot be observed.
+    #[command(subcommand)]
+    Evacuation(evacuation::EvacuationVerb),
     /// Rehearse the loss of a provider or region: evacuate it under real traffic, hold, and return. Waits for the
     /// report, and exits with 1 unless the drill was completed.
     Drill(drill::Drill),
@@ -425,7 +429,11 @@ pub(crate) struct Drain {
     /// Never bypasses residency, policy or capacity. Requires the admin role.
     #[arg(long)]
     pub(crate) break_glass: bool,
-    /// Wait until no new requests arrive there and open streams have ended or the grace period is over.
+    /// Leave the databases' primaries where they are. Otherwise a drain of a provider or region for all services
+    /// switches them over, which ends their sessions.
+    #[arg(long)]
+    pub(crate) keep_databases: bool,
+    /// Wait until nothing in the drain's evacuation is moving or unknown.
     #[arg(long)]
     pub(crate) wait: bool,
     /// Grace period for open streams.
@@ -478,7 +486,7 @@ pub(crate) struct Deny {
     /// Preview the result without changing anything.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Wait until every cell enforces the deny.
+    /// Wait until every cell enforces the deny, and nothing in this cell's evacuation `residency` is moving or unknown.
     #[arg(long)]
     pub(crate) wait: bool,
     /// With --wait: stop waiting after this long.
@@ -598,7 +606,7 @@ pub(crate) enum ConfigVerb {
         /// Confirm risky removals, such as a class or more than a quarter of the endpoints.
         #[arg(long)]
         yes_remove: bool,
-        /// Allow a revision under which a failure scenario has no authorised plan.
+        /// Allow a revision under which a failure scenario has no authorised plan, or a database stops taking writes.
         #[arg(long)]
         accept_gap: bool,
         /// Commit without first probing new and changed endpoints, or needing keys from a new key source.
@@ -669,7 +677,7 @@ pub(crate) struct RolloutArgs {
     /// Confirm risky removals, such as a class or more than a quarter of the endpoints.
     #[arg(long)]
     pub(crate) yes_remove: bool,
-    /// Allow a revision under which a failure scenario has no authorised plan.
+    /// Allow a revision under which a failure scenario has no authorised plan, or a database stops taking writes.
     #[arg(long)]
     pub(crate) accept_gap: bool,
     /// Commit without first probing new and changed endpoints, or needing keys from a new key source.
@@ -717,7 +725,8 @@ pub(crate) enum PolicyVerb {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BootstrapVerb {
-    /// Generate an Envoy bootstrap that uses delta ADS from all servers.
+    /// Generate an Envoy bootstrap that uses delta ADS from all servers. Start Envoy with `--drain-time-s 5`, or its
+    /// streams stay in a forbidden country for 10 minutes.
     Envoy(BootstrapEnvoy),
     /// Generate the file that `GRPC_XDS_BOOTSTRAP` names, for gRPC clients that dial `xds:///SERVICE`.
     Grpc(BootstrapGrpc),

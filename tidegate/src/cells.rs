@@ -1,16 +1,17 @@
 //! `cells`, `deny` and `cell evict`, and the enforcement summary after a configuration change.
 
-use crate::actions::print_done;
 use crate::args::{Deny, Output};
-use crate::client::Client;
+use crate::client::{Client, path_segment};
+use crate::evacuation;
 use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT, USAGE};
 use crate::output::shell_word;
 use crate::ui::progress::{Progress, StatusLine};
-use crate::ui::{age, lines, out, print_each, print_if_changed, print_marked, show, state, table, when};
+use crate::ui::{age, lines, out, print_done, print_each, print_if_changed, print_marked, show, state, table, when};
 use std::time::Duration;
+use tidegate_api::evacuations::RESIDENCY;
 use tidegate_api::{CellLine, Cells, DenyAnswer, DenyLine, DenyRequest, Enforcement, QuotaLine, ReasonRequest};
 use tidegate_domain::MilliRps;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a command without `--wait` waits for the cells to confirm its change.
@@ -137,10 +138,15 @@ pub(crate) async fn deny(client: &Client, out: Output, args: &Deny) -> Result<u8
         None => Err(Failure::new("the server accepted the deny, but does not list it", "check `tidegate cells`")),
         Some(_) if args.dry_run => Ok(0),
         Some(deny) if args.wait => {
+            let deadline = Instant::now() + Duration::from_millis(args.timeout);
             let status = progress.spinner(&format!("deny {}", deny.id));
-            let waited = timeout(Duration::from_millis(args.timeout), wait(client, deny, Some(&status))).await;
+            let waited = timeout_at(deadline, wait(client, deny, Some(&status))).await;
+            drop(status);
             match waited {
-                Ok(enforced) => enforced.map(|()| 0),
+                Ok(Ok(())) => {
+                    evacuation::wait(client, out, Some(RESIDENCY), deadline, &mut Vec::new()).await.map(|()| 0)
+                }
+                Ok(Err(failure)) => Err(failure),
                 Err(_) => Err(timed_out(deny, args.timeout)),
             }
         }
@@ -154,6 +160,8 @@ pub(crate) async fn deny(client: &Client, out: Output, args: &Deny) -> Result<u8
     show(out, &answer, |answer| print_each("", answer.deny.iter().map(deny_enforcement)))?;
     if args.dry_run {
         eprintln!("nothing was changed");
+    } else {
+        evacuation::report_remaining(client).await;
     }
     outcome
 }
@@ -206,12 +214,4 @@ pub(crate) async fn evict(client: &Client, out: Output, name: &str, reason: &str
 
 async fn post_reason(client: &Client, out: Output, path: &str, reason: &str) -> Result<u8, Failure> {
     show(out, &client.post(path, &ReasonRequest { reason: reason.to_owned() }).await?, print_done)
-}
-
-/// Percent-encodes a name, so that a `/` or `?` in it cannot select another route.
-pub(crate) fn path_segment(name: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    name.bytes()
-        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
 }

@@ -395,6 +395,14 @@ pub(crate) fn read_secret(path: &Path, what: &str, flag: &str) -> Result<String,
     Ok(text.trim().to_owned())
 }
 
+/// Percent-encodes a name, so that a `/` or `?` in it cannot select another route.
+pub(crate) fn path_segment(name: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    name.bytes()
+        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,12 +5,11 @@ mod active_files;
 mod signals;
 mod sweep;
 
-use crate::actions::print_done;
 use crate::args::{ConfigVerb, Output};
 use crate::client::Client;
 use crate::config_files::{bundle, documents, invalid_config, load, load_for_proxies};
 use crate::failure::{DENIED, Failure, PENDING};
-use crate::ui::{out, print_json, print_marked, show, state};
+use crate::ui::{out, print_done, print_json, print_marked, show, state};
 use crate::{cells, diff, rollout};
 use serde::Serialize;
 use std::path::Path;
@@ -48,6 +47,7 @@ pub(crate) async fn config(
             }
             if done.changed && !dry_run {
                 cells::report_revision(&client, out, None).await;
+                crate::evacuation::report_remaining(&client).await;
             }
             Ok(if pending { PENDING } else { 0 })
         }

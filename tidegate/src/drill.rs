@@ -9,14 +9,13 @@
 
 mod text;
 
-use crate::actions::print_done;
 use crate::args::Output;
 use crate::args::drill::{Drill, DrillVerb};
 use crate::args::report::FileArgs;
 use crate::client::Client;
 use crate::failure::{Failure, PENDING, RetryAdvice};
 use crate::report::{journal_head, save};
-use crate::ui::{out, print_if_changed, print_json, print_page, show, table, when};
+use crate::ui::{out, print_done, print_if_changed, print_json, print_page, show, table, when};
 use serde::Serialize;
 use std::time::Duration;
 use tidegate_api::residency::JournalHead;

@@ -2,8 +2,7 @@
 
 use crate::args::Output;
 use crate::args::fleet::EndpointFilter;
-use crate::cells::path_segment;
-use crate::client::Client;
+use crate::client::{Client, path_segment};
 use crate::failure::Failure;
 use crate::ui::{age, out, percent, request_rate, shares, show, state, table};
 use tidegate_api::endpoints::{EndpointLine, Endpoints};

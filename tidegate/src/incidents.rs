@@ -2,8 +2,7 @@
 
 use crate::args::Output;
 use crate::args::incidents::IncidentArgs;
-use crate::cells::path_segment;
-use crate::client::Client;
+use crate::client::{Client, path_segment};
 use crate::failure::Failure;
 use crate::ui::{Paragraph, age, out, print_page, print_paragraphs, show, table, when};
 use tidegate_api::incidents::{IncidentDetail, IncidentLine, Incidents};

@@ -23,6 +23,7 @@ mod dev;
 mod diff;
 mod dns;
 mod drill;
+mod evacuation;
 mod explain;
 mod failure;
 mod fleet;
@@ -65,6 +66,7 @@ pub use explain::Assets;
 
 use args::approval::ApprovalVerb;
 use args::cost::CostVerb;
+use args::evacuation::EvacuationVerb;
 use args::opa::BundleVerb;
 use args::{CellVerb, Cli, ConfigVerb, ProviderVerb, StoreVerb, Verb, help};
 use clap::error::ErrorKind::{DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand};
@@ -170,6 +172,7 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         | Verb::Explain { .. }
         | Verb::Plan { .. }
         | Verb::Drains
+        | Verb::Evacuation(EvacuationVerb::Show(args::evacuation::Show { wait: false, .. }))
         | Verb::Audit(_)
         | Verb::Incidents(_)
         | Verb::Decisions
@@ -192,6 +195,7 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         Verb::Notice(_) => Some("omit -w; `tidegate cost feeds -w` shows active notices"),
         Verb::Drill(args::drill::Drill { verb: Some(args::drill::DrillVerb::List), .. }) => None,
         Verb::Drill(_) => Some("omit -w; `tidegate drill list -w` shows the progress"),
+        Verb::Evacuation(_) => Some("omit -w; `tidegate evacuation show -w` shows the items"),
         Verb::Drain(_) => Some("pass --wait to wait for the drain, or watch it with `tidegate drains -w`"),
         Verb::Migrate(_) => Some("pass --wait to wait for the move, or watch it with `tidegate volumes -w`"),
         Verb::Rerun(_) => Some("omit -w; `tidegate runs -w` shows the effect"),
@@ -279,6 +283,7 @@ async fn run_once(cli: &Cli, assets: &'static Assets) -> Result<u8, Failure> {
         Verb::Restore(args) => actions::restore(&client()?, out, args).await,
         Verb::Token(verb) => token::token(&client()?, out, verb).await,
         Verb::Drains => actions::drains(&client()?, out).await,
+        Verb::Evacuation(verb) => evacuation::evacuation(&client()?, out, verb).await,
         Verb::Drill(args) => drill::drill(&client()?, out, args).await,
         Verb::JoinToken { vantage, for_ms, reason } => {
             actions::join_token(&client()?, out, vantage, *for_ms, reason).await

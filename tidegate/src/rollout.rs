@@ -210,6 +210,7 @@ async fn send(
     print_result(Some(rollout.clone()))?;
     report_outcome(out, &rollout, begun.narrowed_to.as_deref())?;
     crate::cells::report_revision(client, out, Some(&rollout.to)).await;
+    crate::evacuation::report_remaining(client).await;
     Ok(0)
 }
 
@@ -234,6 +235,7 @@ pub(crate) async fn follow(client: &Client, out: Output, begun: &RolloutBegun) -
     show(out, &rollout, |_| {})?;
     report_outcome(out, &rollout, begun.narrowed_to.as_deref())?;
     crate::cells::report_revision(client, out, Some(&rollout.to)).await;
+    crate::evacuation::report_remaining(client).await;
     Ok(0)
 }
 
@@ -339,7 +341,7 @@ pub(crate) async fn rollback(
         }
         let request = WithdrawRequest { id: Some(canary.id), reason: options.reason.clone() };
         let done: Done = client.post("/v1/config/withdraw", &request).await?;
-        return show(out, &done, crate::actions::print_done);
+        return show(out, &done, crate::ui::print_done);
     }
     let wanted = earlier(&found.rollouts, revision)?;
     let old: Configuration = client.get_large(&format!("/v1/config/rollouts/{}/documents", wanted.id)).await?;

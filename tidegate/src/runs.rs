@@ -2,8 +2,7 @@
 
 use crate::args::Output;
 use crate::args::runs::Rerun;
-use crate::cells::path_segment;
-use crate::client::Client;
+use crate::client::{Client, path_segment};
 use crate::cost::mass;
 use crate::failure::Failure;
 use crate::ui::{dollars, out, print_each, print_marked, show, state, table, when};

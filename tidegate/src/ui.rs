@@ -13,7 +13,7 @@ use serde::Serialize;
 use std::fmt;
 use std::io::IsTerminal;
 use tidegate_api::render::plain_label;
-use tidegate_api::{GroupShare, NameChange, RegionShare};
+use tidegate_api::{Done, GroupShare, NameChange, RegionShare};
 use tidegate_domain::PicoDollars;
 use time::OffsetDateTime;
 
@@ -59,6 +59,10 @@ pub(crate) fn print_marked(mark: &str, items: impl IntoIterator<Item = impl fmt:
     print_each(&format!("{} ", state(mark)), items);
 }
 
+pub(crate) fn print_done(done: &Done) {
+    print_marked(if done.changed { "done" } else { "no change" }, &done.messages);
+}
+
 /// Prints `line` to stderr unless it repeats the `last` one.
 pub(crate) fn print_if_changed(last: &mut String, line: String) {
     if *last != line {
@@ -96,7 +100,8 @@ fn painted(word: &str, colours: bool) -> String {
         }
         "degraded" | "warning" | "stale" | "suspect" | "unknown" | "slow" | "idle" => ("!", YELLOW),
         "usable" | "protected" | "verified" | "succeeded" => ("+", GREEN),
-        "unverified" => ("!", YELLOW),
+        "gone" => ("+", GREEN),
+        "unverified" | "moving" | "staying" => ("!", YELLOW),
         "unprotected" => ("x", RED),
         "drained" | "no-route" | "disconnected" | "unplanned" => ("!", YELLOW),
         "forbidden" | "failing-open" => ("x", RED),

@@ -10,6 +10,7 @@ use crate::dependants::Dependants;
 use crate::discovery::Discovery;
 use crate::dns::{DnsDependencies, DnsServers};
 use crate::drills::Drills;
+use crate::evacuations::Evacuations;
 use crate::evidence;
 use crate::flags::Serve;
 use crate::global::GlobalStoreHealth;
@@ -28,7 +29,7 @@ use crate::retention::{Retention, RetentionGauges, RetentionTask};
 use crate::runs::{RunDependencies, Runs};
 use crate::runtime::own_secrets::OwnSecrets;
 use crate::runtime::server_client::ServerDialer;
-use crate::runtime::{InputSender, ModelWatch, clock, lock};
+use crate::runtime::{EvacuationWatch, InputSender, ModelWatch, clock, lock};
 use crate::service_history::ServiceHistory;
 use crate::sign_in::{Sessions, SignIn};
 use crate::signed_reports::SignedReports;
@@ -123,6 +124,7 @@ pub(crate) struct App {
     pub(crate) volumes: Arc<Volumes>,
     pub(crate) runs: Arc<Runs>,
     pub(crate) drills: Arc<Drills>,
+    pub(crate) evacuations: Arc<Evacuations>,
     pub(crate) market: Arc<Market>,
     /// Whether the failover after each loss would work.
     pub(crate) assessor: Arc<Assessor>,
@@ -161,7 +163,8 @@ impl App {
         let model_out = watch::Sender::new(None);
         let model = ModelWatch::new(&model_out);
         let discovery = Arc::new(Discovery::default());
-        let cells = new_cells(&flags, identity.clone(), &store, &global, &model, &inputs);
+        let evacuations = Arc::new(Evacuations::new(model.clone()));
+        let cells = new_cells(&flags, identity.clone(), &store, &global, &model, &inputs, evacuations.watch());
         let volumes = Volumes::new(VolumeDependencies {
             global: Arc::clone(&global),
             server_name: flags.name.clone(),
@@ -184,13 +187,12 @@ impl App {
             store: Arc::clone(&store),
             model: model.clone(),
         });
-        let issuer_keys = IssuerKeys::new(IssuerKeysDependencies {
+        let issuer_keys = Arc::new(IssuerKeys::new(IssuerKeysDependencies {
             store: Arc::clone(&store),
             model: model.clone(),
             inputs: inputs.clone(),
             engine: engine.clone(),
-        });
-        let issuer_keys = Arc::new(issuer_keys);
+        }));
         let me = flags.me(identity.clone());
         let peers = Arc::new(Peers::new(me, Arc::clone(&store), engine.clone(), clock::system_now));
         let dns = DnsServers::new(DnsDependencies { model: model.clone(), peers: Arc::clone(&peers) as _ });
@@ -199,7 +201,8 @@ impl App {
             dns: Arc::new(dns),
             dependants: Arc::new(Dependants::new(clock::mono())),
             restarts: Arc::default(),
-            drills: Arc::new(Drills::new(Arc::clone(&store), model.clone())),
+            drills: Arc::new(Drills::new(Arc::clone(&store), model.clone(), evacuations.watch())),
+            evacuations,
             paging: Arc::new(Paging::new(&flags.name, &flags.paging, clock::now)),
             names: Arc::new(HostResolver::new(Arc::clone(&store), clock::now)),
             retention: Arc::new(Retention::new(flags.archive_dir())),
@@ -318,6 +321,7 @@ impl App {
         all.extend(clock::dispute());
         all.extend(self.control_plane.conditions(model));
         all.extend(self.databases.conditions(model));
+        all.extend(self.evacuations.conditions(model, now.wall));
         all.extend(self.tls_conditions(model, now));
         all.extend(self.issuer_keys.conditions());
         all.extend(self.opa.conditions(model));
@@ -417,6 +421,7 @@ fn new_cells(
     global: &Arc<dyn GlobalStore>,
     model: &ModelWatch,
     inputs: &InputSender,
+    evacuations: EvacuationWatch,
 ) -> Cells {
     Cells::new(CellDependencies {
         api_url: flags.me(None).api,
@@ -428,6 +433,7 @@ fn new_cells(
         global: Arc::clone(global),
         model: model.clone(),
         inputs: inputs.clone(),
+        evacuations,
         dialer: ServerDialer { identity, insecure_plaintext: flags.insecure_plaintext },
     })
 }

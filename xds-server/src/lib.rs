@@ -29,6 +29,7 @@ mod discovery;
 mod dns;
 mod drills;
 mod entries;
+mod evacuations;
 mod evidence;
 mod faults;
 mod flags;

@@ -13,7 +13,7 @@ use crate::runtime::clock;
 use crate::sweeps::{MissingSweeps, SweepStreams};
 use prometheus::{Histogram, HistogramVec, IntCounter, IntGauge, Result};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_api::conditions::Condition;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::skew::{ComponentInfo, max_clock_skew, versions};
 use tidegate_api::{Readiness, ServerLine};
 use tidegate_controller::{Model, StoreState};
@@ -64,6 +64,7 @@ pub(crate) struct ScrapeInputs<'a> {
     /// All live servers and probers.
     pub(crate) components: &'a [ComponentInfo],
     pub(crate) cell_problems: &'a [Condition],
+    pub(crate) evacuation_problems: &'a [Condition],
     /// The DNS servers that are connected to any server.
     pub(crate) dns_servers: &'a [DnsConnection],
     pub(crate) failing_services: &'a [tidegate_api::ImpactLine],
@@ -152,6 +153,7 @@ impl Metrics {
             let count = inputs.cell_problems.iter().filter(|problem| problem.kind == kind).count();
             cell_problems.with_label_values(&[label]).set(int(count));
         }
+        evacuation_problems(&make, inputs.evacuation_problems)?;
         let help = "Members of this server's store, or of the global store, that are dead or cannot be used.";
         make.gauge_of("store_members_down", help, inputs.broken_store_members)?;
         readiness::export(&make, inputs.readiness)?;
@@ -183,6 +185,14 @@ impl Metrics {
 
 fn int(value: impl TryInto<i64>) -> i64 {
     value.try_into().unwrap_or(i64::MAX)
+}
+
+fn evacuation_problems(make: &Registry, problems: &[Condition]) -> Result<()> {
+    let count = |kind| problems.iter().filter(|problem| problem.kind == kind).count();
+    let help = "Database members that go on writing or replicating in a forbidden country.";
+    make.gauge_of("databases_abroad", help, count(Kind::DatabaseAbroad))?;
+    let help = "1 while anything else remains in a forbidden country for over a minute, or may remain there.";
+    make.gauge_of("evacuation_open", help, count(Kind::EvacuationOpen))
 }
 
 /// Exports the counters of the server's gossip member.

@@ -226,7 +226,9 @@ fn spawn_subsystems(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<O
 
     tasks.spawn(Arc::clone(&app.volumes).run());
     tasks.spawn(Arc::clone(&app.runs).run());
-    tasks.spawn(Arc::clone(&app.drills).run(Arc::new(http::DatabaseAccess(Arc::clone(app)))).map(Ok));
+    let switchovers = Arc::new(http::DatabaseAccess(Arc::clone(app)));
+    tasks.spawn(Arc::clone(&app.drills).run(Arc::clone(&switchovers) as _).map(Ok));
+    tasks.spawn(Arc::clone(&app.evacuations).move_primaries(switchovers).map(Ok));
     tasks.spawn(discovery::sync_saved(Arc::clone(&app.discovery), Arc::clone(store), model.clone(), inputs.clone()));
 
     if let Some(query) = flags.health_query.client(flags.insecure_plaintext)? {

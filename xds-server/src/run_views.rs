@@ -8,9 +8,8 @@ mod tests;
 pub(crate) use lines::{intended_runs, status};
 pub(crate) use outlook::{add_to_preview, predictions};
 
-use crate::runs::Snapshot;
 use std::collections::BTreeSet;
-use tidegate_domain::{Drain, Fleet, RegionIx};
+use tidegate_domain::{Fleet, RegionIx};
 use tidegate_runs::{Cause, Facts, JobState, Record};
 
 const UNREAD: &str = "this server has no current record of its runs";
@@ -76,28 +75,4 @@ pub(crate) fn newly_ungranted_jobs(record: &Record, now_ms: i64) -> Vec<LiveJob<
 
 pub(crate) fn region_of(fleet: &Fleet, cluster: &str) -> Option<RegionIx> {
     fleet.kubernetes.clusters.iter().find(|known| known.name.as_str() == cluster).map(|known| known.region)
-}
-
-/// The Jobs that keep a drain from being done. A drill switches nothing off, so it waits for none.
-pub(crate) fn drain_waits(fleet: &Fleet, snapshot: &Snapshot, drain: &Drain) -> Vec<String> {
-    let mut waits = Vec::new();
-    if drain.drill {
-        return waits;
-    }
-    for batch in &fleet.kubernetes.batches {
-        let service = fleet.classes[batch.class.at()].service;
-        let is_drained = |region: RegionIx| drain.covers(fleet, service, region);
-        let Some(state) = snapshot.get(batch.name.as_str()).filter(|state| state.store_error.is_none()) else {
-            if batch.clusters.iter().any(|cluster| is_drained(fleet.kubernetes.clusters[cluster.at()].region)) {
-                waits.push(format!("{}: {UNREAD}", batch.name));
-            }
-            continue;
-        };
-        for job in live_jobs(&state.record, &state.facts) {
-            if job.evidence != JobEvidence::Abandoned && region_of(fleet, job.cluster).is_some_and(is_drained) {
-                waits.push(format!("the run {} of {} has not ended in {}", job.name, batch.name, job.cluster));
-            }
-        }
-    }
-    waits
 }

@@ -570,6 +570,7 @@ async fn scrape_is_consistent_and_counters_are_typed() -> Result<()> {
                 components,
                 sweeps: &app.sweeps,
                 cell_problems: &[],
+                evacuation_problems: &[],
                 dns_servers: &[],
                 readiness: &app.assessor.latest(),
                 broken_store_members: 0,

@@ -22,6 +22,7 @@ pub mod document;
 pub mod drills;
 pub mod endpoints;
 pub mod error;
+pub mod evacuations;
 pub mod evidence;
 pub mod fleet;
 pub mod hand_back;

@@ -51,7 +51,7 @@ pub fn plain_label(name: &str) -> &str {
         "carries" => "serving",
         "stepping" => "lowering weights",
         "acking" => "waiting for proxies to acknowledge",
-        "emptying" => "waiting for open requests to end",
+        "emptying" => "waiting for the rest to leave",
         "trying" => "canary starting",
         "watched" => "canary running",
         "taken" => "applied",

@@ -80,6 +80,10 @@ pub struct ResidencyReport {
     pub violations: Vec<ResidencyViolation>,
     pub widenings: Vec<ResidencyWidening>,
     pub break_glass: Vec<BreakGlassUse>,
+    /// The admins' statements that took the place of an observation. It has those from before the period too, because
+    /// the verdict rests on them.
+    #[serde(default)]
+    pub attestations: Vec<ReportedAttestation>,
     /// Oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub runs: Vec<ReportedRun>,
@@ -161,6 +165,7 @@ pub enum ResidencyUse {
     Pods,
     Databases,
     Backups,
+    Volumes,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -231,6 +236,17 @@ pub struct BreakGlassUse {
     pub by: String,
     pub reason: String,
     pub action: String,
+}
+
+/// An admin's statement about one item of an evacuation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedAttestation {
+    pub at_ms: i64,
+    /// The journal entry that shows it.
+    pub sequence: u64,
+    pub by: String,
+    pub reason: String,
+    pub statement: String,
 }
 
 /// A period about which the journal proves nothing, or not everything.

@@ -28,6 +28,10 @@ pub struct DrainRequest {
     /// Requires the admin role.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub break_glass: bool,
+    /// Leave the databases' primaries where they are. Otherwise a new drain of a provider or region for all services
+    /// switches them over.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub keep_databases: bool,
     /// Reason, recorded in the audit log.
     pub reason: String,
     /// Preview the result without changing anything.
@@ -102,6 +106,9 @@ pub struct DrainAnswer {
     /// The DNS names whose answers change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<crate::NameChange>,
+    /// Everything in the location, and what the drain does with it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub items: Vec<crate::evacuations::EvacuationItem>,
     /// Risks that do not prevent the drain.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -157,9 +164,10 @@ pub struct DrainState {
     pub new_requests_milli_rps: Option<u64>,
     /// Requests and streams in progress there, according to load reports.
     pub in_progress: Option<u64>,
-    /// Conditions that the drain is waiting for.
+    /// Conditions that the drain is waiting for and, once it is done, the first of the items that stay.
     pub waits: Vec<String>,
-    /// `stepping` (lowering weights), `acking` (waiting for edges), `emptying` (waiting for open requests) or `done`.
+    /// `stepping` (lowering weights), `acking` (waiting for edges), `emptying` (waiting for the rest of its
+    /// evacuation) or `done`.
     pub phase: String,
 }
 

@@ -22,7 +22,8 @@ pub use observe::endpoints::{AddressChange, AddressSet};
 pub use observe::entry_votes::{EdgeEntry, NameEntry};
 pub use observe::errors::{RequestCounts, RequestTotals};
 pub use observe::failing_sites::FailingSite;
-pub use observe::loads::{ConnectedEdges, DrainPhase, DrainProgress, Loads, ServiceRequests};
+pub use observe::loads::progress::{ConnectedEdges, DrainPhase, DrainProgress, Remainder, RemainderState, Traffic};
+pub use observe::loads::{Loads, ServiceRequests};
 pub use observe::reports::DiscardReason;
 pub use observe::wants::safe_limit;
 pub use protocol::effect::{
@@ -37,6 +38,7 @@ pub use protocol::input::{
     RegionLoad, ReloadCommand, RestoreCommand, RolloutMode, StoreState, Ticket, VolumeHolder, WriteResult,
 };
 pub use reconcile::approval::changes_needing_approval;
+pub use reconcile::drains::takes_whole_location;
 pub use state::cell_pods::{replicas_to_run, scaling_term, sync_layouts};
 pub use state::decisions::LastDecision;
 pub use state::drills::DrillForecast;

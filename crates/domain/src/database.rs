@@ -76,6 +76,9 @@ pub struct DatabaseMembership {
     pub acknowledged: MemberSet,
     /// Members that the primary must stop counting and must not acknowledge again.
     pub leaving: MemberSet,
+    /// Members that serve no client and receive no WAL, because they were removed or residency forbids them. A barred
+    /// primary still sends its WAL to the other members, so that one of them can succeed it.
+    pub barred: MemberSet,
 }
 
 /// The mechanism that cuts off the old primary's clients.

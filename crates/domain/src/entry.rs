@@ -28,6 +28,20 @@ impl DnsName {
 }
 
 impl Fleet {
+    /// Whether `name` may lead to some edge in this fleet to which it may not lead in `new`.
+    #[must_use]
+    pub fn loses_an_edge(&self, name: crate::DnsNameIx, new: &Self) -> bool {
+        let before = &self.ingress.names[name.at()];
+        let Some(new_name) = new.ingress.name(&before.name) else { return true };
+        let is_kept = |group: &str| {
+            let Some(edge) = new.ingress.edge(group) else { return false };
+            let is_listed = new.ingress.names[new_name.at()].edges().any(|listed| listed == edge);
+            is_listed && new.is_eligible(new_name, edge)
+        };
+        let mut eligible = before.edges().filter(|edge| self.is_eligible(name, *edge));
+        eligible.any(|edge| !is_kept(self.ingress.edges[edge.at()].group.as_str()))
+    }
+
     /// The services that receive requests for `host`, in fleet order: on each listener, the one with the most specific
     /// domain.
     #[must_use]

@@ -90,6 +90,8 @@ pub struct Drain {
     /// The drain rehearses a loss. It keeps the location's pods, [skips](Self::skips) workloads whose move would stop
     /// them, and ends early if errors rise or an outage begins.
     pub drill: bool,
+    /// Primaries in the location are switched over to undrained members.
+    pub moves_databases: bool,
     pub reason: String,
     /// The requester.
     pub by: Principal,

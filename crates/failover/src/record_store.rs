@@ -26,6 +26,12 @@ impl StoredDatabaseRecord {
     pub fn summary(&self) -> Option<RecordSummary> {
         RecordSummary::of(&self.record, self.store)
     }
+
+    /// Whether `other` has replaced this record. Responses of the store can overtake each other.
+    #[must_use]
+    pub fn precedes(&self, other: &Self) -> bool {
+        self.store == other.store && self.modified < other.modified
+    }
 }
 
 /// Why a record could not be read or written.

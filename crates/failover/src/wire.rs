@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use tidegate_domain::{Epoch, EpochStamp, Incarnation, Lsn, MemberId, Mono, Wall};
 use tidegate_proto::v1::agent_request::Command as WireCommand;
 use tidegate_proto::v1::{AgentReply, AgentRequest, EpochStamp as WireStamp, HoldRequest, StandbyStatus};
+use tidegate_proto::v1::{LogReceiver as WireReceiver, LogReceivers};
 
 /// The protocol version.
 pub const FORMAT: u32 = 1;
@@ -63,6 +64,19 @@ pub struct MemberAudit {
     pub settings: BTreeMap<String, String>,
     /// One message for each report of discarded writes that nobody has reviewed.
     pub lost_writes: Vec<String>,
+    /// `None` if the agent cannot tell who receives its log.
+    pub receivers: Option<Vec<LogReceiver>>,
+}
+
+/// A replication client that a gate has admitted in the last minutes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogReceiver {
+    /// Its `application_name`, or a member's name.
+    pub name: String,
+    pub address: String,
+    /// Set for a member of the database, also for one that was removed.
+    pub member: Option<MemberId>,
+    pub is_connected: bool,
 }
 
 impl MemberAudit {
@@ -153,9 +167,43 @@ pub fn encode_response(response: AgentResponse) -> AgentReply {
     let seen = Some(encode_stamp(seen));
     let alive_ms = alive.map(|at| at.0);
     let group = group.map(encode_group);
-    let MemberAudit { warnings, settings, lost_writes } = audit;
+    let MemberAudit { warnings, settings, lost_writes, receivers } = audit;
+    let receivers = receivers.map(encode_receivers);
     let settings = settings.into_iter().collect();
-    AgentReply { seen, promised, leased, primary, alive_ms, standby, group, warnings, settings, draining, lost_writes }
+    AgentReply {
+        seen,
+        promised,
+        leased,
+        primary,
+        alive_ms,
+        standby,
+        group,
+        warnings,
+        settings,
+        draining,
+        lost_writes,
+        receivers,
+    }
+}
+
+fn encode_receivers(all: Vec<LogReceiver>) -> LogReceivers {
+    let encode = |LogReceiver { name, address, member, is_connected }: LogReceiver| WireReceiver {
+        name,
+        address,
+        member: member.map(|id| u32::from(id.0)),
+        connected: is_connected,
+    };
+    LogReceivers { receivers: all.into_iter().map(encode).collect() }
+}
+
+fn decode_receivers(wire: LogReceivers) -> Vec<LogReceiver> {
+    let decode = |WireReceiver { name, address, member, connected }: WireReceiver| LogReceiver {
+        name,
+        address,
+        member: member.and_then(|number| u8::try_from(number).ok()).map(MemberId),
+        is_connected: connected,
+    };
+    wire.receivers.into_iter().map(decode).collect()
 }
 
 /// Decodes a response, which must carry the stamp that the agent has seen.
@@ -172,11 +220,13 @@ pub fn decode_response(wire: AgentReply) -> Result<AgentResponse, WireError> {
         settings,
         draining,
         lost_writes,
+        receivers,
     } = wire;
     let seen = decode_stamp(seen.ok_or_else(|| WireError("the agent's response has no stamp".to_owned()))?);
     let status = AgentReport { seen, promised, leased, primary, draining, alive: alive_ms.map(Wall) };
     let replica = standby.map(decode_standby);
-    let audit = MemberAudit { warnings, lost_writes, settings: settings.into_iter().collect() };
+    let receivers = receivers.map(decode_receivers);
+    let audit = MemberAudit { warnings, lost_writes, receivers, settings: settings.into_iter().collect() };
     Ok(AgentResponse { status, replica, group: group.map(decode_group).transpose()?, audit })
 }
 
@@ -287,7 +337,9 @@ mod tests {
                 purged: some.then(|| "a:1-2".parse().unwrap()),
             };
             let settings = [("k".to_owned(), "v".to_owned())].into();
-            let audit = MemberAudit { warnings: vec!["w".to_owned()], settings, lost_writes: vec!["l".to_owned()] };
+            let receiver = LogReceiver { name: "n".to_owned(), address: "a".to_owned(), member: some.then_some(ME.1), is_connected: leased };
+            let receivers = whole.then(|| vec![receiver]);
+            let audit = MemberAudit { warnings: vec!["w".to_owned()], settings, lost_writes: vec!["l".to_owned()], receivers };
             let both = AgentResponse { status: report, replica: whole.then_some(replica), group: whole.then_some(group), audit };
             prop_assert_eq!(decode_response(encode_response(both.clone())), Ok(both));
             let request = ConfirmationRequest { from: MemberId(63), stamp: s, sent: Mono(n), alive: some.then_some(Wall(at)) };

@@ -150,7 +150,9 @@ fn classify_record(record: &AuditRecord) -> Option<Classified> {
         AuditRecord::InUse { .. } => None,
         // A first grant is routine.
         AuditRecord::RunGranted(grant) => (grant.attempt > 1).then_some((TimelineKind::Action, Topic::NoChange)),
-        AuditRecord::RunAttested { .. } => Some((TimelineKind::Action, Topic::NoChange)),
+        AuditRecord::RunAttested { .. } | AuditRecord::EvacuationAttested { .. } => {
+            Some((TimelineKind::Action, Topic::NoChange))
+        }
         AuditRecord::Leaderless { .. } => Some((TimelineKind::Server, Topic::Fleet)),
         AuditRecord::ApprovalRequested { .. } | AuditRecord::ApprovalRejected { .. } => {
             Some((TimelineKind::Action, Topic::NoChange))

@@ -13,11 +13,10 @@
 //!   are the configured ones, without the policy's restrictions. Pods are known only at each decision, backups only as
 //!   configured, and databases not at all.
 //! - `unknown_plan`: a decision's input cannot be read, or its routes cannot be established.
-//! - `unknown_country`: a node has no known region label, an agent is silent, or a proxy has not acknowledged a
-//!   narrowing. A proxy that is absent counts for an hour after it was last connected, because it may be cut off and
-//!   still serving.
-//! - `unknown_country`: the fleet, or a group that declares demand, has no proxy. Or a gRPC client or an own Envoy has
-//!   not restarted since a narrowing.
+//! - `unknown_country`: a node has no known region label, an agent is silent, or the evacuation `residency` has an item
+//!   whose country is not known. That may be a proxy that has not confirmed a narrowing, or a receiver of a database's
+//!   log that is no member.
+//! - `unknown_country`: the fleet, or a group that declares demand, has no proxy.
 //! - `unknown_country`: a region in use is not in its declared country, or a restore is not confirmed.
 //! - `unknown_country`: jobs or other unmanaged pods run in a workload's namespace in a forbidden cluster. Tidegate
 //!   never stops them, and agents before 0.4.0 do not report them.
@@ -31,8 +30,8 @@ use crate::period::{Dated, LIST_MAX, Period, Timeline};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::residency::{
     AccessLogSummary, BreakGlassUse, ClassResidency, CountryUsed, JournalSummary, MissingCause, MissingEvidence,
-    PermittedPeriod, ReportedFleet, ReportedRun, ResidencyReport, ResidencyUse, ResidencyVerdict, ResidencyViolation,
-    ResidencyWidening,
+    PermittedPeriod, ReportedAttestation, ReportedFleet, ReportedRun, ResidencyReport, ResidencyUse, ResidencyVerdict,
+    ResidencyViolation, ResidencyWidening,
 };
 use tidegate_domain::{Permitted, Wall};
 
@@ -93,6 +92,7 @@ pub struct Findings {
     gaps: Timeline<Gap>,
     widenings: Vec<ResidencyWidening>,
     break_glass: Vec<BreakGlassUse>,
+    attestations: Vec<ReportedAttestation>,
     runs: Vec<ReportedRun>,
     /// Whether a widening, a break-glass or a run was dropped at the limit.
     has_dropped_events: bool,
@@ -114,6 +114,7 @@ impl Findings {
             gaps: Timeline::new(),
             widenings: Vec::new(),
             break_glass: Vec::new(),
+            attestations: Vec::new(),
             runs: Vec::new(),
             has_dropped_events: false,
         }
@@ -186,6 +187,13 @@ impl Findings {
     pub(crate) fn add_break_glass(&mut self, used: BreakGlassUse) {
         if self.period.contains(Wall(used.at_ms)) {
             self.has_dropped_events |= !push_bounded(&mut self.break_glass, used);
+        }
+    }
+
+    /// An earlier attestation counts too: without it, the period would show the item.
+    pub(crate) fn add_attestation(&mut self, attestation: ReportedAttestation) {
+        if Wall(attestation.at_ms) < self.period.to {
+            self.has_dropped_events |= !push_bounded(&mut self.attestations, attestation);
         }
     }
 
@@ -271,6 +279,7 @@ impl Findings {
             violations,
             widenings: self.widenings,
             break_glass: self.break_glass,
+            attestations: self.attestations,
             runs: self.runs,
             missing_evidence,
             access_logs: self.access_logs,

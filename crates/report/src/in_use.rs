@@ -29,6 +29,7 @@ pub(crate) fn add_recorded(recorded: &RecordedUses, fleet: Option<&Fleet>, perio
                 UseKind::Pods => ResidencyUse::Pods,
                 UseKind::Database => ResidencyUse::Databases,
                 UseKind::Backup => ResidencyUse::Backups,
+                UseKind::Volume => ResidencyUse::Volumes,
                 UseKind::Requests => ResidencyUse::Requests,
             };
             // A node is foreign to a workload if one of its classes forbids it. The others may permit it.

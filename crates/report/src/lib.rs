@@ -11,7 +11,9 @@
 //! - Fallback: proxies were allowed to use a region there by themselves if the planned ones failed.
 //! - Pods: a cluster's agent reported the workload's pods there. A node's region label takes precedence over its
 //!   cluster's country.
-//! - Databases: a configured member of the class's database was there, even if it was stopped.
+//! - Databases: a member of the class's database was there, even if it was stopped or removed, until an admin attested
+//!   that its copy is deleted.
+//! - Volumes: the same for a cluster that had claims or volumes of the workload.
 //! - Backups: a backup or snapshot of the workload's volumes was stored there. The database's own backups are not
 //!   covered.
 //!

@@ -7,7 +7,7 @@ use crate::in_use::{self, RecordedUses};
 use crate::period::Period;
 use std::rc::Rc;
 use tidegate_api::residency::{
-    BreakGlassUse, JournalHead, JournalSummary, MissingCause, ReportedRun, ResidencyWidening,
+    BreakGlassUse, JournalHead, JournalSummary, MissingCause, ReportedAttestation, ReportedRun, ResidencyWidening,
 };
 use tidegate_domain::{Millis, RolloutStage, Wall};
 use tidegate_store::archive::Segment;
@@ -335,6 +335,16 @@ impl JournalReader {
                 reason: reason.clone(),
                 action: format!("attested that the run {run} of {placement} has stopped"),
             });
+        } else if let AuditRecord::EvacuationAttested { statements, .. } = record {
+            for statement in statements {
+                self.findings.add_attestation(ReportedAttestation {
+                    at_ms: self.now.0,
+                    sequence,
+                    by: event.subject.0.clone(),
+                    reason: event.reason.clone(),
+                    statement: statement.clone(),
+                });
+            }
         } else if let AuditRecord::Leaderless { since_ms } = record
             && let Some(Takeover { cause: MissingCause::NoLeader, period }) = &mut self.takeover
             && Wall(*since_ms) - self.repeated_at <= SILENCE_MAX

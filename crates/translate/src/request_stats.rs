@@ -24,6 +24,13 @@ pub const NODE_HEADER: &str = "tidegate-node";
 /// The same for the histogram of milliseconds to the end of a backend's response, with retries.
 pub const DURATION: &str = "upstream_rq_time";
 
+/// Envoy's gauges of the listeners that are being replaced. While one is above 0, streams may follow older routes.
+pub const CHANGING_LISTENERS: [&str; 3] = [
+    "listener_manager.total_listeners_warming",
+    "listener_manager.total_listeners_draining",
+    "listener_manager.total_filter_chains_draining",
+];
+
 const SINK: &str = "type.googleapis.com/envoy.extensions.stat_sinks.open_telemetry.v3.SinkConfig";
 const NAME_INPUT: &str = "type.googleapis.com/envoy.extensions.matching.common_inputs.stats.v3.StatFullNameMatchInput";
 
@@ -47,7 +54,9 @@ pub(crate) fn sink(node_id: &str) -> Value {
     let of_clusters = format!(r"cluster\..+/.+\.({COMPLETED}|{REDIRECTS}|{CLIENT_ERRORS}|{FAILED}|{DURATION})");
     let of_listeners = format!(r"http\..+\.({LISTENER_REDIRECTS}|{LISTENER_CLIENT_ERRORS})");
     // Envoy limits the size of each regular expression.
-    let is_wanted = json!({ "or_matcher": { "predicate": [name_matches(&of_clusters), name_matches(&of_listeners)] } });
+    let mut wanted = vec![name_matches(&of_clusters), name_matches(&of_listeners)];
+    wanted.extend(CHANGING_LISTENERS.map(name_matches));
+    let is_wanted = json!({ "or_matcher": { "predicate": wanted } });
     let drop_others = json!({
         "predicate": { "not_matcher": is_wanted },
         "on_match": { "action": { "name": "drop", "typed_config": { "@type": format!("{SINK}.DropAction") } } },

@@ -22,6 +22,8 @@ pub(super) struct DnsProbe<'a> {
     has_resolved: bool,
     has_reached_a_server: bool,
     last_host: EntryFinding,
+    /// The targets to which the host resolved in this round.
+    given_out: Vec<String>,
 }
 
 fn aliases(response: &Message) -> Vec<String> {
@@ -41,6 +43,7 @@ impl<'a> DnsProbe<'a> {
             has_resolved: false,
             has_reached_a_server: false,
             last_host: EntryFinding::Unreported,
+            given_out: Vec::new(),
         }
     }
 
@@ -59,7 +62,12 @@ impl<'a> DnsProbe<'a> {
             self.last_host = host;
         }
         let named = name.dns_servers.iter().zip(servers).map(|(server, finding)| (server.name.clone(), finding as u32));
-        EntryNameResult { host: self.last_host as u32, dns_servers: named.collect(), ..EntryNameResult::default() }
+        EntryNameResult {
+            host: self.last_host as u32,
+            dns_servers: named.collect(),
+            given_out: std::mem::take(&mut self.given_out),
+            ..EntryNameResult::default()
+        }
     }
 
     /// A fleet on one machine has made-up names and DNS servers.
@@ -78,15 +86,21 @@ impl<'a> DnsProbe<'a> {
         has_only_edges || aliases(response).iter().any(|alias| self.is_edge(alias))
     }
 
+    /// The targets that `response` names, by address or by alias.
+    fn named_targets(&self, response: &Message) -> Vec<String> {
+        let addresses = response.answers.iter().filter_map(address).map(|ip| ip.to_string());
+        addresses.chain(aliases(response)).filter(|host| self.is_edge(host)).collect()
+    }
+
     /// A provider's alias record gives a load balancer's addresses without its name.
-    async fn leads_to_load_balancer(&self, lookup: Lookup, response: &Message) -> bool {
+    async fn load_balancer_in(&self, lookup: Lookup, response: &Message) -> Option<String> {
         for target in self.name.targets.iter().filter(|target| target.host.parse::<IpAddr>().is_err()) {
             let own = lookup.addresses(&target.host).await.unwrap_or_default();
             if response.answers.iter().filter_map(address).any(|ip| own.contains(&ip)) {
-                return true;
+                return Some(target.host.clone());
             }
         }
-        false
+        None
     }
 
     async fn host(&mut self, lookup: Option<Lookup>) -> EntryFinding {
@@ -98,8 +112,14 @@ impl<'a> DnsProbe<'a> {
                 continue;
             }
             self.has_resolved = true;
-            if !self.leads_to_edge(&response) && !self.leads_to_load_balancer(lookup, &response).await {
-                return EntryFinding::LeadsElsewhere;
+            self.given_out = self.named_targets(&response);
+            // Resolvers rotate their answers, which must not count as a change.
+            self.given_out.sort();
+            if !self.leads_to_edge(&response) {
+                let Some(balancer) = self.load_balancer_in(lookup, &response).await else {
+                    return EntryFinding::LeadsElsewhere;
+                };
+                self.given_out.push(balancer);
             }
             let follows_name = name.host == name.name || aliases(&response).contains(&name.name);
             if follows_name {

@@ -2,7 +2,8 @@
 //! to include.
 
 use super::old_copy::ExpectedData;
-use crate::member::ReplicationLogin;
+use crate::member::{ReplicationLogin, SLOT_OPTION, TOOL_PREFIX};
+use crate::sql::SESSION_SETTINGS;
 use std::fs;
 use std::io::{self, Error};
 use std::path::{Path, PathBuf};
@@ -52,6 +53,8 @@ pub(super) struct ReplicationConfig {
     pub(super) standbys: String,
     /// The slots of the standbys that could succeed this primary.
     pub(super) standby_slots: Vec<String>,
+    /// The member must get no more WAL, not even from an archive.
+    pub(super) is_barred: bool,
 }
 
 /// A member's data directory.
@@ -129,10 +132,10 @@ impl DataDir {
 
     /// Connects a tool such as `pg_basebackup`. Under the member's own name, it would acknowledge synchronous commits.
     pub(super) fn conninfo(&self, address: &str, database: Option<&str>) -> String {
-        self.conninfo_as(&format!("replica-agent:{}", self.name), address, database)
+        self.conninfo_as(&format!("{TOOL_PREFIX}{}", self.name), SESSION_SETTINGS, address, database)
     }
 
-    fn conninfo_as(&self, name: &str, address: &str, database: Option<&str>) -> String {
+    fn conninfo_as(&self, name: &str, options: &str, address: &str, database: Option<&str>) -> String {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, "5432"));
         let host = host.trim_matches(['[', ']']);
         let ReplicationLogin { user, passfile, sslmode, sslrootcert } = &self.login;
@@ -144,6 +147,8 @@ impl DataDir {
             quoted(user),
             quoted(name)
         );
+        let options = format!("{options} {SLOT_OPTION}{}", self.slot);
+        conninfo += &format!(" options={}", quoted(options.trim_start()));
         for (key, file) in [("passfile", passfile), ("sslrootcert", sslrootcert)] {
             if let Some(file) = file {
                 conninfo += &format!(" {key}={}", quoted(&file.display().to_string()));
@@ -164,13 +169,15 @@ impl DataDir {
         let syncs_slots = self.major_version() >= 17 && self.data.join(LOGICAL).exists();
         let upstream = config.upstream.as_ref();
         let conninfo =
-            upstream.map(|to| self.conninfo_as(&self.name, &to.replication, syncs_slots.then_some("postgres")));
+            upstream.map(|to| self.conninfo_as(&self.name, "", &to.replication, syncs_slots.then_some("postgres")));
+        // PostgreSQL logs a line for each attempt, and a barred member's attempts never end.
+        let retry_interval = if config.is_barred { "1min" } else { "100ms" };
         let mut text = format!(
             "# Written by replica-agent at every change.\n\
              synchronous_standby_names = {}\n\
              primary_conninfo = {}\n\
              primary_slot_name = {}\n\
-             wal_retrieve_retry_interval = 100ms\n\
+             wal_retrieve_retry_interval = {retry_interval}\n\
              wal_receiver_timeout = 5s\n\
              wal_keep_size = {WAL_KEEP_SIZE}\n",
             quoted(&config.standbys),
@@ -183,6 +190,9 @@ impl DataDir {
         }
         if syncs_slots && config.has_slot && upstream.is_some() {
             text += "sync_replication_slots = on\nhot_standby_feedback = on\n";
+        }
+        if config.is_barred {
+            text += "restore_command = ''\n";
         }
         text
     }

@@ -366,7 +366,7 @@ impl EventLoop {
         match result {
             Ok(stored) => {
                 let summary = stored.summary();
-                self.last_record = Some(stored);
+                self.note_record(stored);
                 if let Some(summary) = summary {
                     self.handle(AgentEvent::Renewed { sent, summary }).await;
                 }
@@ -417,7 +417,7 @@ impl EventLoop {
             }
             return;
         }
-        self.last_record = Some(stored);
+        self.note_record(stored);
         self.record_is_stale = false;
         let Some(summary) = summary else { return };
         self.handle(AgentEvent::Recorded(summary)).await;
@@ -429,6 +429,18 @@ impl EventLoop {
             self.write_config();
             self.compare(summary.stamp);
         }
+    }
+
+    fn note_record(&mut self, stored: StoredDatabaseRecord) {
+        let is_outdated = self.last_record.as_ref().is_some_and(|last| stored.precedes(last));
+        if !is_outdated {
+            self.gate_state.set_barred(stored.record.membership.barred);
+        }
+        self.last_record = Some(stored);
+    }
+
+    fn is_barred(&self) -> bool {
+        self.gate_state.barred().contains(self.deps.me.id)
     }
 
     fn is_standby(&self) -> bool {
@@ -487,6 +499,9 @@ impl EventLoop {
 
     /// The primary to follow, according to the record.
     fn upstream(&self) -> Option<Upstream> {
+        if self.is_barred() {
+            return None;
+        }
         let summary = self.last_record.as_ref()?.summary()?;
         let primary = summary.primary.filter(|id| *id != self.deps.me.id)?;
         self.deps.me.database().member(primary).map(Upstream::of)
@@ -512,6 +527,7 @@ impl EventLoop {
             has_slot: self.no_slot_under != Some(self.machine.seen),
             standbys: standby_names(self.sync.quorum, &counted.map(|m| m.name.as_str()).collect::<Vec<_>>()),
             standby_slots: standbys().map(|member| slot_name(member.id)).collect(),
+            is_barred: self.is_barred(),
         }
     }
 

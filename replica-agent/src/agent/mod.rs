@@ -164,6 +164,7 @@ impl RunningAgent {
         });
         let mut audit = self.audit.borrow().clone();
         audit.warnings.extend(self.start_error.borrow().clone());
+        audit.receivers = Some(self.gate_state.receivers.recent(clock::now()));
         if let Some(replica) = &mut replica {
             let agent = self.gate_state.agent();
             replica.may_be_old_copy = agent.may_be_old_copy(replica.position());

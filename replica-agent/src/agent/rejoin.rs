@@ -8,7 +8,7 @@ use super::data_dir::{DataDir, STANDBY, Upstream, WAS_PRIMARY, remove};
 use super::old_copy::ExpectedData;
 use super::volumes::Volumes;
 use super::{diverged, slots};
-use crate::sql::{Recovery, SESSION_SETTINGS, Sql, lsn};
+use crate::sql::{Recovery, Sql, lsn};
 use crate::watchdog::{LOCK, raised_limits, remove_stale_lock};
 use std::io::{self, Error};
 use tidegate_domain::WalPosition;
@@ -265,11 +265,7 @@ impl DataDir {
     /// Builds a command for a PostgreSQL program, in the C locale because its output is parsed.
     pub(super) fn program(&self, name: &str) -> Command {
         let mut command = Command::new(self.bin.join(name));
-        command
-            .env("LC_ALL", "C")
-            .env("PGOPTIONS", SESSION_SETTINGS)
-            .stdin(std::process::Stdio::null())
-            .kill_on_drop(true);
+        command.env("LC_ALL", "C").stdin(std::process::Stdio::null()).kill_on_drop(true);
         command
     }
 }

@@ -46,14 +46,14 @@ impl StandbyFeedback {
     }
 }
 
-/// The `application_name` in a startup packet.
-pub(super) fn application_name(packet: &[u8]) -> Option<&str> {
+/// The value of a parameter in a startup packet.
+pub(super) fn parameter<'a>(packet: &'a [u8], wanted: &str) -> Option<&'a str> {
     // Names and values follow the length and the protocol version.
     let mut fields = packet.get(8..)?.split(|byte| *byte == 0);
     loop {
         let name = fields.next()?;
         let value = fields.next()?;
-        if name == b"application_name" {
+        if name == wanted.as_bytes() {
             return str::from_utf8(value).ok();
         }
     }

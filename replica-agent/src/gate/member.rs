@@ -1,9 +1,10 @@
 //! The parts of the gate that depend on the member's database: the `host` rules of `pg_hba.conf`, the roles' secrets, and
 //! the other members.
 
+use super::receivers::Receiver;
 use super::scram::ScramSecret;
 use super::wire::FatalError;
-use crate::member::{MemberIdentity, ReplicationLogin};
+use crate::member::{MemberIdentity, ReplicationLogin, member_in_options};
 use crate::sql::{Sql, SqlConnection, SqlError};
 use anyhow::{Context, Result};
 use rustls::pki_types::pem::PemObject;
@@ -13,6 +14,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_domain::MemberId;
 use tidegate_failover::core::agent::GateAccess;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
@@ -60,6 +62,10 @@ pub(super) struct Attempt<'a> {
     pub(super) is_physical: bool,
     pub(super) user: &'a str,
     pub(super) database: &'a str,
+    /// The member that it comes from.
+    pub(super) member: Option<MemberId>,
+    /// Set if it uses the replication protocol.
+    pub(super) receiver: Option<Receiver>,
 }
 
 #[derive(Debug, Default)]
@@ -92,9 +98,17 @@ impl MemberAccess {
         self.login.user == user
     }
 
+    /// The member that a connection comes from, by the number in its `options` or else by its name.
+    pub(super) fn identify(&self, user: &str, name: &str, options: &str) -> Option<MemberId> {
+        if !self.is_standby_role(user) {
+            return None;
+        }
+        member_in_options(options).or_else(|| Some(self.me.database().named(name)?.id))
+    }
+
     /// Checks the client's address, and returns its role's secret.
     pub(super) async fn check(&self, attempt: &Attempt<'_>) -> Result<ScramSecret, FatalError> {
-        let Attempt { port, from, to, is_encrypted, is_physical, user, database } = *attempt;
+        let Attempt { port, from, to, is_encrypted, is_physical, user, database, .. } = *attempt;
         let connection = self.connection().await.map_err(unavailable)?;
         let (secret, rules) = self.read(&connection, user).await.map_err(unavailable)?;
         let (kind, encryption) = if is_encrypted { ("hostssl", "SSL") } else { ("hostnossl", "no") };

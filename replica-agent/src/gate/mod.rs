@@ -11,6 +11,8 @@
 //! | `--replication` | While this member is primary in the newest epoch that it knows |
 //! | `--reader` | On a standby. On a primary, readers are treated as writers |
 //!
+//! A member that the record bars serves only the other members, and no gate serves it.
+//!
 //! Cancelling a commit's wait for standbys ends the session with SQLSTATE 08007 (outcome unknown).
 //!
 //! The gate applies the `host` lines of `pg_hba.conf`:
@@ -33,6 +35,7 @@ mod feedback;
 pub mod fuzzing;
 mod login;
 mod member;
+mod receivers;
 mod scram;
 mod session;
 mod state;

@@ -3,18 +3,21 @@
 //! INVARIANT: a reply from PostgreSQL is relayed only if this member may still serve the session after the reply was
 //! read. Tested by `reply_is_withheld_after_lease_expires`.
 
-use super::feedback::application_name;
+use super::feedback::parameter;
 use super::login::{Login, log_in};
 use super::member::Attempt;
+use super::receivers::Receiver;
+use super::state::Admission;
 use super::tls::{ALPN, GateTls};
 use super::wire::{self, FatalError, Frames, Opening, SessionKind, StartupParams};
 use super::{Gate, STANDBYS_MAX, SessionError};
+use crate::member::TOOL_PREFIX;
 use nix::sys::socket::{setsockopt, sockopt};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tidegate_failover::core::agent::{GateAccess, GateSession};
+use tidegate_failover::core::agent::GateAccess;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink, split};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
@@ -66,24 +69,31 @@ impl ClientConnection<'_> {
         let Some(startup) = startup else { return self.cancel(&packet).await };
         let user = String::from_utf8_lossy(&startup.user);
         let database = String::from_utf8_lossy(&startup.database);
+        let from = self.from.ip().to_canonical();
+        let application = parameter(&packet, "application_name");
+        let name = application.unwrap_or_default().trim_start_matches(TOOL_PREFIX);
+        let options = parameter(&packet, "options").unwrap_or_default();
+        let member = self.gate.settings.member.as_ref().and_then(|access| access.identify(&user, name, options));
         let attempt = Attempt {
             port: self.port,
-            from: self.from.ip().to_canonical(),
+            from,
+            member,
+            receiver: (startup.kind != SessionKind::Statements).then(|| Receiver::new(name, from, member)),
             to: local.to_canonical(),
             is_encrypted: matches!(client, Either::Right(_)),
             is_physical: startup.kind == SessionKind::PhysicalReplication,
             user: &user,
             database: if database.is_empty() { &user } else { &database },
         };
-        let session = match self.admit(&attempt, &startup) {
-            Ok(session) => session,
+        let admission = match self.admit(&attempt, &startup) {
+            Ok(admission) => admission,
             Err(refused) => return Err(refuse(&mut client, refused).await),
         };
         let mut progress = ReplyProgress::default();
         let tls = if attempt.is_encrypted { tls } else { None };
-        let standby = if session.access == GateAccess::Replication { application_name(&packet) } else { None };
+        let standby = if admission.session.access == GateAccess::Replication { application } else { None };
         let outcome = match self.connect(&attempt, &packet, tls, &mut client).await {
-            Ok(server) => self.relay(session, standby, &attempt, client, server, &mut progress).await,
+            Ok(server) => self.relay(admission, standby, &attempt, client, server, &mut progress).await,
             Err(SessionError::Refused(refused)) => Err(refuse(&mut client, refused).await),
             Err(error) => Err(error),
         };
@@ -142,7 +152,7 @@ impl ClientConnection<'_> {
         Ok(())
     }
 
-    fn admit(&self, attempt: &Attempt, startup: &StartupParams) -> Result<GateSession, FatalError> {
+    fn admit(&self, attempt: &Attempt, startup: &StartupParams) -> Result<Admission, FatalError> {
         if self.gate.settings.tls.is_some() && !attempt.is_encrypted && !attempt.from.is_loopback() {
             return Err(FatalError::new("28000", "plaintext connections are only accepted from loopback")
                 .hint("Connect with sslmode=require."));
@@ -160,7 +170,7 @@ impl ClientConnection<'_> {
         let runs_sql = self.port == GateAccess::Replication && is_standby && !attempt.is_physical;
         let access = if runs_sql { GateAccess::Writer } else { self.port };
         startup.kind.may_use(access)?;
-        let session = self.gate.state.admit(access)?;
+        let session = self.gate.state.admit(access, attempt.member)?;
         if self.is_full {
             let limit =
                 if self.port == GateAccess::Replication { STANDBYS_MAX } else { self.gate.settings.sessions_max };
@@ -172,7 +182,7 @@ impl ClientConnection<'_> {
 
     async fn relay(
         &self,
-        session: GateSession,
+        session: Admission,
         standby: Option<&str>,
         attempt: &Attempt<'_>,
         client: Client,
@@ -204,7 +214,7 @@ impl ClientConnection<'_> {
     /// Forwards client data. The lease check here is only an optimisation that leaves less to undo.
     async fn forward<R, W>(
         &self,
-        session: &GateSession,
+        session: &Admission,
         standby: Option<&str>,
         from: &mut R,
         to: &mut W,
@@ -234,7 +244,7 @@ impl ClientConnection<'_> {
     /// Relays PostgreSQL's replies, but only those read while the lease was still valid.
     async fn relay_replies<R, W>(
         &self,
-        session: &GateSession,
+        session: &Admission,
         attempt: &Attempt<'_>,
         from: &mut R,
         to: &mut W,
@@ -245,6 +255,8 @@ impl ClientConnection<'_> {
         W: AsyncWrite + Unpin,
     {
         let mut buffer = vec![0; BUFFER];
+        // Lists the client as a receiver of the log, from its login until this function ends.
+        let mut _receiving = None;
         loop {
             let read = from.read(&mut buffer).await?;
             if read == 0 {
@@ -261,6 +273,7 @@ impl ClientConnection<'_> {
             if let (None, Some(pid)) = (progress.frames.backend_pid(), frames.backend_pid()) {
                 let Attempt { user, database, .. } = attempt;
                 tracing::info!(target: ACCESS_LOG, from = %self.from, ?user, ?database, pid, "login");
+                _receiving = attempt.receiver.as_ref().map(|receiver| self.gate.state.receivers.open(receiver));
             }
             progress.frames = frames;
             progress.is_writing = true;

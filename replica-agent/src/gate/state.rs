@@ -1,12 +1,23 @@
 //! The agent's state as seen by the gate, with change notifications for sessions.
 
 use super::feedback::StandbyFeedback;
+use super::receivers::Receivers;
 use super::wire::FatalError;
 use crate::clock;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tidegate_domain::{MemberId, MemberSet};
 use tidegate_failover::core::agent::{Agent, GateAccess, GateClosedError, GateSession};
 use tokio::sync::watch;
+
+/// An admitted connection.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Admission {
+    pub(super) session: GateSession,
+    /// The member that it comes from. `None` for any other client.
+    member: Option<MemberId>,
+}
 
 /// Written only by the agent, and read by every session before each reply. The agent updates it before reporting a
 /// change to anyone else, so no reply is relayed after a coordinator learns that the lease was dropped.
@@ -19,6 +30,9 @@ pub struct GateState {
     changes: watch::Sender<u64>,
     /// Filled only while the primary hands over.
     pub(crate) feedback: StandbyFeedback,
+    pub(crate) receivers: Receivers,
+    /// The bits of the members that the record bars.
+    barred: AtomicU64,
 }
 
 impl GateState {
@@ -29,6 +43,8 @@ impl GateState {
             primary: ArcSwap::default(),
             changes: watch::Sender::new(0),
             feedback: StandbyFeedback::default(),
+            receivers: Receivers::default(),
+            barred: AtomicU64::new(0),
         }
     }
 
@@ -72,16 +88,41 @@ impl GateState {
         self.primary.store(Arc::new(primary));
     }
 
-    pub(super) fn admit(&self, port: GateAccess) -> Result<GateSession, FatalError> {
-        self.agent.load().admit(port, clock::now()).map_err(|closed| self.closed(closed))
+    /// Publishes the members that the record bars, and closes the sessions that this forbids.
+    pub fn set_barred(&self, barred: MemberSet) {
+        if self.barred.swap(barred.bits(), Ordering::SeqCst) != barred.bits() {
+            tracing::info!(%barred, "the barred members have changed");
+            self.changes.send_modify(|changes| *changes += 1);
+        }
     }
 
-    pub(super) fn permits(&self, session: &GateSession) -> bool {
-        self.agent.load().passes(session, clock::now())
+    pub(crate) fn barred(&self) -> MemberSet {
+        MemberSet::from_bits(self.barred.load(Ordering::SeqCst))
+    }
+
+    /// A member's connection depends on whether that member is barred, and any other on whether this one is.
+    fn bars(&self, agent: &Agent, member: Option<MemberId>) -> bool {
+        self.barred().contains(member.unwrap_or(agent.settings.me))
+    }
+
+    pub(super) fn admit(&self, port: GateAccess, member: Option<MemberId>) -> Result<Admission, FatalError> {
+        let agent = self.agent.load();
+        if self.bars(&agent, member) {
+            let who = if member.is_some() { "the connecting member" } else { "this member" };
+            let why = format!("the gate is closed: {who} was removed, or residency forbids its country");
+            return Err(FatalError::new("57P03", why).hint("`tidegate evacuation show` has the details."));
+        }
+        let session = agent.admit(port, clock::now()).map_err(|closed| self.closed(closed))?;
+        Ok(Admission { session, member })
+    }
+
+    pub(super) fn permits(&self, admission: &Admission) -> bool {
+        let agent = self.agent.load();
+        agent.passes(&admission.session, clock::now()) && !self.bars(&agent, admission.member)
     }
 
     /// Completes once a published state no longer permits `session`.
-    pub(super) async fn revoked(&self, session: &GateSession) {
+    pub(super) async fn revoked(&self, session: &Admission) {
         let mut changes = self.changes.subscribe();
         while self.permits(session) {
             if changes.changed().await.is_err() {

@@ -271,6 +271,7 @@ impl Variables {
         let equal = equal.into_iter().filter(|name| !self.get(name).is_empty());
         MemberAudit {
             lost_writes: Vec::new(),
+            receivers: None,
             warnings: checks.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect(),
             settings: equal.map(|name| (name.to_owned(), self.get(name).to_owned())).collect(),
         }

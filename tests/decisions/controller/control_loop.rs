@@ -514,6 +514,24 @@ fn reload_is_validated_against_the_current_revision() {
 }
 
 #[test]
+fn refusal_names_every_missing_flag_and_what_would_leave() {
+    let mut w = settled();
+    let new = payroll(&[("costPerMillion: $0.18", "costPerMillion: $0.19")]);
+    let options = ReloadCommand {
+        from: w.model().fleet.revision,
+        removals: vec!["a class is dropped".to_owned()],
+        stopped_writes: vec!["writes would wait".to_owned()],
+        evacuated: vec!["the primary must leave".to_owned()],
+        ..ReloadCommand::default()
+    };
+    let denied = w.command(reload_with(&new, options)).unwrap_err();
+    assert!(denied.remedy.ends_with("pass --yes-remove and --accept-gap"), "{denied:?}");
+    for detail in ["a class is dropped", "writes would wait", "the primary must leave"] {
+        assert!(denied.details.iter().any(|found| found == detail), "{denied:?}");
+    }
+}
+
+#[test]
 fn due_work_precedes_commands_which_run_one_per_step() {
     let mut w = settled();
     let (now, controller) = (w.now(), &mut w.controller);

@@ -385,7 +385,19 @@ fn mass_failure_threshold_excludes_unusable_regions() {
     let (acted, on_hold) = ((Health::Down, vec![]), (Health::Unknown, vec![ServiceIx(0)]));
     let drain = |scope: Scope, service: Option<ServiceIx>, until: Option<Wall>| {
         let (reason, by, at) = ("test".to_owned(), Principal::default(), Wall(0));
-        Drain { id: 1, scope, service, until, grace: Millis(0), break_glass: false, drill: false, reason, by, at }
+        Drain {
+            id: 1,
+            scope,
+            service,
+            until,
+            grace: Millis(0),
+            break_glass: false,
+            drill: false,
+            moves_databases: false,
+            reason,
+            by,
+            at,
+        }
     };
     assert_eq!(health(&|_| ()), acted);
     let gcp = |run: &Run| Scope::Provider(provider(&run.fleet, "gcp"));

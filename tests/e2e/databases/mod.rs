@@ -11,6 +11,8 @@ mod chaos;
 #[cfg(feature = "slow")]
 mod commands;
 #[cfg(feature = "slow")]
+mod evacuations;
+#[cfg(feature = "slow")]
 mod example;
 #[cfg(feature = "slow")]
 mod external;

@@ -136,7 +136,8 @@ struct Proxies {
     germany: Echo,
     belgium: Echo,
     edge: Edge,
-    _envoy: Process,
+    #[cfg_attr(not(feature = "slow"), expect(dead_code, reason = "only a slow test replaces it"))]
+    envoy: Process,
     /// The addresses of further listeners on Envoy and on the edge.
     listeners: BTreeMap<&'static str, [SocketAddr; 2]>,
 }
@@ -192,9 +193,9 @@ impl Proxies {
         };
         let testbed = Testbed::edited(false, None, write).await?;
         testbed.await_status("every vantage votes and all is healthy", |status| is_ready(&status)).await?;
-        let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(None) };
+        let Some((envoy, _)) = testbed.envoy().await? else { return Ok(None) };
         let edge = testbed.edge_with("edge-1", &overrides).await?;
-        let proxies = Self { edge, testbed, germany, belgium, _envoy, listeners: addresses };
+        let proxies = Self { edge, testbed, germany, belgium, envoy, listeners: addresses };
         proxies.testbed.await_acks(2).await?;
         for (_, proxy) in proxies.both() {
             let request = get("/", "host: shop.test\nx-class: open");

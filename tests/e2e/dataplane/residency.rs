@@ -116,3 +116,26 @@ async fn wrong_address_is_refused_and_streams_end_when_their_country_is_forbidde
     }
     Ok(())
 }
+
+/// Envoy ends such a stream only after its drain time, and acknowledges the narrowing long before.
+#[cfg(feature = "slow")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn evacuation_is_not_done_while_envoy_keeps_a_stream_abroad() -> Result<()> {
+    use tidegate_e2e::process::{Process, envoy};
+
+    let Some(mut proxies) = Proxies::start().await? else { return Ok(()) };
+    let bootstrap = proxies.testbed.file("envoy-1.json").display().to_string();
+    let flags = ["-c", &bootstrap, "--concurrency", "1", "--disable-hot-restart", "--drain-time-s", "20"];
+    proxies.envoy.kill().await;
+    proxies.envoy =
+        Process::start(&envoy().context("no Envoy")?, &flags.map(str::to_owned), &proxies.testbed.file("e.log"))?;
+    let open = || Connection::websocket(proxies.testbed.at.listener, "wide");
+    let (mut socket, country) = tidegate_e2e::until("Envoy serves", tidegate_e2e::testbed::TIMEOUT, open).await?;
+    ensure!(country == "BE", country);
+
+    let applied = proxies.apply("service.yaml", ("permitted: [BE, DE]", "permitted: [DE]"), &["--at-once"])?;
+    ensure!(applied.contains("remains: proxies is moving"), applied);
+    proxies.testbed.tidegate(&["evacuation", "show", "residency", "--wait", "--timeout", "2m"])?;
+    ensure!(socket.ping().await.is_err(), "the evacuation is done, but the stream still reaches Belgium");
+    Ok(())
+}

@@ -21,7 +21,7 @@ pub(crate) struct Approve {
     /// Apply to all proxies at once, without a canary.
     #[arg(long)]
     pub(crate) at_once: bool,
-    /// Allow a bundle under which a failure scenario has no authorised plan.
+    /// Allow a bundle under which a failure scenario has no authorised plan, or a database stops taking writes.
     #[arg(long)]
     pub(crate) accept_gap: bool,
     /// Preview the result without changing anything. Exits with 3 if there are changes.

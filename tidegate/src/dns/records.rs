@@ -222,7 +222,7 @@ fn name_limits(name: &DnsNameLine, records: &[WeightedRecord]) -> Vec<String> {
     }
     if name.provider_delay_ms.is_none() && !records.is_empty() {
         let fix = "set it to your provider's polling interval times the failures that it waits for";
-        warnings.push(format!("without `providerDelay`, a drain may be done while the edge is still given out: {fix}"));
+        warnings.push(format!("without `providerDelay`, a drain assumes that your provider needs 2 minutes: {fix}"));
     }
     warnings
 }

@@ -3,6 +3,7 @@
 use crate::server::{Reply, json, start};
 use crate::{assert_exit, code, run_at, stdout};
 use serde_json::Value;
+use tidegate_api::evacuations::{Evacuation, EvacuationItem, EvacuationResult, ItemKind, ItemState};
 use tidegate_api::{ApiError, CellLine, Cells, Code, DenyAnswer, DenyLine, Done, Enforcement, QuotaLine, VERSION};
 
 const PENDING: &str = "committed; confirmed by 1 of 2 cells; aws silent for 40 s";
@@ -90,7 +91,8 @@ fn cells_answers_in_one_line_without_cells() {
 
 #[test]
 fn deny_waits_through_a_restart_and_a_stale_follower() {
-    let (server, _) = start(|n, _| match n {
+    let (server, _) = start(|n, request| match n {
+        _ if request == GET_EVACUATION => evacuation(&[ItemState::Gone]),
         0 => answer(Some(deny(false))),
         1 => json(&Cells { denies: Vec::new(), ..cells(true) }),
         2 => Reply::Nothing,
@@ -100,6 +102,29 @@ fn deny_waits_through_a_restart_and_a_stale_follower() {
     assert_exit(&out, 0, "waiting for aws");
     assert!(stdout(&out).starts_with("payroll/eu leaves NL\n+ ok deny 7 of NL"), "{out:?}");
     assert!(stdout(&out).ends_with("old routes: gcp/edge-2\n"), "{out:?}");
+}
+
+const GET_EVACUATION: &str = "GET /v1/evacuations/residency";
+
+fn evacuation(states: &[ItemState]) -> Reply {
+    let item = |state: &ItemState| EvacuationItem::new("member:payroll/pg-a", ItemKind::DatabaseMember, *state, "why");
+    let items = Vec::from_iter(states.iter().map(item));
+    json(&Evacuation { result: EvacuationResult::of(&items), items, ..Evacuation::default() })
+}
+
+#[test]
+fn enforced_deny_waits_for_its_evacuation_and_prints_what_remains() {
+    for (state, exit) in [(ItemState::Moving, 5), (ItemState::Unknown, 5), (ItemState::Staying, 0)] {
+        let (server, _) =
+            start(
+                move |_, request| {
+                    if request == GET_EVACUATION { evacuation(&[state]) } else { answer(Some(deny(true))) }
+                },
+            );
+        let remains = format!("remains: member:payroll/pg-a is {}: why", state.as_str());
+        assert_exit(&run_at(&server, "deny NL --reason x --wait --timeout 1s"), exit, &remains);
+        assert_exit(&run_at(&server, "deny NL --reason x"), 0, &remains);
+    }
 }
 
 #[test]
@@ -147,7 +172,11 @@ fn lift_and_evict_post_to_their_routes_and_bad_arguments_send_nothing() {
 #[test]
 fn reload_reports_enforcement_only_with_cells() {
     let reload = |cells: fn() -> Reply| {
-        let (server, _) = start(move |n, _| if n == 0 { done(true) } else { cells() });
+        let (server, _) = start(move |n, request| match n {
+            0 => done(true),
+            _ if request == GET_EVACUATION => evacuation(&[]),
+            _ => cells(),
+        });
         let out = run_at(&server, "config reload --reason x");
         assert!(code(&out) == 0 && out.stderr.is_empty(), "{out:?}");
         stdout(&out).to_owned()

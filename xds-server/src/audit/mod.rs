@@ -1,32 +1,40 @@
 //! Journals the evidence for auditors that no decision contains.
 //!
 //! The leader records where pods, databases and backups are: all of it when its term begins and at each heartbeat, and
-//! in between the classes that have changed. It also records when incidents begin, change and end.
+//! in between the classes that have changed. The same observation advances the evacuations. The leader also records when
+//! incidents begin, change and end.
 
 mod incidents;
+mod inventory;
 mod outbox;
-mod proxies;
+mod rounds;
 #[cfg(test)]
 mod tests;
 mod uses;
 
+#[cfg(test)]
+pub(crate) use inventory::jobs as job_holders;
 pub(crate) use outbox::{submit, submit_or_fail};
-pub(crate) use uses::observe as countries_in_use;
+pub(crate) use rounds::save as save_evacuations;
 
 use crate::app::App;
+use crate::evacuations::Ledger;
 use crate::runtime::{Task, clock};
 use anyhow::Result;
-use proxies::{Connected, ProxyWatch};
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_controller::{Input, Model, Now, keys};
+use tidegate_controller::{Input, Model, Now};
 use tidegate_domain::{Mono, Wall};
 use tidegate_store::record::{AuditRecord, ClassUses, IN_USE_HEARTBEAT, LeaderRow};
-use tidegate_store::{Op, Txn};
+use tokio::time::Instant;
 use uses::Uses;
 
-/// The shortest time between two observations.
+/// The time between two observations.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The same while something is being evacuated.
+const BUSY_INTERVAL: Duration = Duration::from_millis(250);
+/// A new configuration or drain is observed within this time.
+const CHANGE_INTERVAL: Duration = Duration::from_millis(50);
 /// In a large fleet, the pause after an observation is this many times as long as the observation.
 const PAUSE_FACTOR: u64 = 50;
 /// The longest pause. An observation also takes long if the machine has stalled.
@@ -38,6 +46,17 @@ pub(crate) fn tasks(app: &Arc<App>) -> Vec<Task> {
         tasks.push(Box::pin(outbox::deliver(Arc::clone(app))));
     }
     tasks
+}
+
+/// The countries that the configured workloads and databases use now. It visits every pool.
+pub(crate) fn countries_in_use(app: &App, model: &Model) -> Uses {
+    let mut all = Vec::new();
+    for holder in inventory::take(app, model, &Ledger::default()) {
+        for class in &holder.identity.classes {
+            all.extend(holder.uses.iter().map(|used| (class.clone(), used.clone())));
+        }
+    }
+    uses::by_class(model, all)
 }
 
 /// Identifies a period in which the controller has lost none of the events that it was sent. A leader that steps down
@@ -131,56 +150,47 @@ impl LeaderWatch {
 async fn record(app: Arc<App>) -> Result<()> {
     let mut recorder = UseRecorder::default();
     let mut leader_watch = LeaderWatch::default();
-    let mut saved = read_unconfirmed(&app).await?;
-    let mut proxies = ProxyWatch::resume(&saved, clock::mono());
     let mut pause = INTERVAL;
+    let mut has_observed = false;
     loop {
-        tokio::time::sleep(pause).await;
+        wait(&app, pause, has_observed).await;
         pause = INTERVAL;
+        has_observed = false;
         let Some(model) = app.model.latest() else { continue };
-        let now = clock::now();
-        let Now { mono: started, wall } = now;
-        // Followers watch the proxies too, so that a new leader knows those that vanished before its term.
-        let fleet = Arc::clone(&model.fleet);
-        proxies.begin(&fleet, now);
-        app.peers.for_each_stream(|stream| proxies.observe(Connected::of(&stream, model.generation), now));
-        proxies.end(started);
+        let Now { mono: started, wall } = clock::now();
         let Some(delivery) = Delivery::of(&model) else {
             leader_watch.follow(model.leader.as_ref(), wall);
+            rounds::follow(&app, &model).await;
             continue;
         };
-        let mut records = Vec::from_iter(leader_watch.take_over(delivery.term));
-        let observer = Arc::clone(&app);
-        let mut uses = tokio::task::spawn_blocking(move || uses::observe(&observer, &model)).await?;
-        proxies.add_outdated(&mut uses);
-        proxies.add_unproxied(&fleet, &mut uses);
-        records.extend(recorder.records(delivery, uses, started));
+        let Some(uses) = rounds::lead(&app, model).await? else { continue };
+        has_observed = true;
         let took = clock::mono().since(started);
-        pause = Duration::from_millis(took.0 * PAUSE_FACTOR).clamp(INTERVAL, PAUSE_MAX);
+        let mut records = Vec::from_iter(leader_watch.take_over(delivery.term));
+        records.extend(recorder.records(delivery, uses, started));
         for record in records {
             app.inputs.send(Input::Audit { by: "server".to_owned(), record }).await?;
         }
-        let unconfirmed = proxies.saved();
-        if unconfirmed != saved && write_unconfirmed(&app, unconfirmed.clone()).await? {
-            saved = unconfirmed;
+        app.evacuations.note_journaled(started);
+        let mut slot = app.evacuations.tracker.lock().await;
+        let Some(tracker) = &mut *slot else { continue };
+        let shortest = if tracker.is_busy() { BUSY_INTERVAL } else { INTERVAL };
+        pause = Duration::from_millis(took.0 * PAUSE_FACTOR).clamp(shortest, PAUSE_MAX);
+        if let Err(error) = rounds::save(&app, tracker).await {
+            // A store that fails has its own alarm.
+            tracing::debug!("cannot store the evacuations: {error}");
         }
     }
 }
 
-/// Waits for the store, because a record made without this value could claim too much.
-async fn read_unconfirmed(app: &App) -> Result<Vec<u8>> {
+/// Waits for `pause`, or until the leader has a configuration or a drain that its last round has not seen.
+async fn wait(app: &App, pause: Duration, has_observed: bool) {
+    let due = Instant::now() + pause;
+    let has_changed = || app.model.latest().is_some_and(|model| !app.evacuations.has_seen(&model));
     loop {
-        let store = Arc::clone(&app.store);
-        if let Ok(row) = tokio::task::spawn_blocking(move || store.get(keys::UNCONFIRMED_NARROWINGS)).await? {
-            return Ok(row.map(|row| row.value).unwrap_or_default());
+        tokio::time::sleep_until(due.min(Instant::now() + CHANGE_INTERVAL)).await;
+        if Instant::now() >= due || (has_observed && has_changed()) {
+            return;
         }
-        tokio::time::sleep(INTERVAL).await;
     }
-}
-
-/// Returns whether the store took the value. A store that fails has its own alarm.
-async fn write_unconfirmed(app: &App, value: Vec<u8>) -> Result<bool> {
-    let store = Arc::clone(&app.store);
-    let txn = Txn::of(vec![Op::put(keys::UNCONFIRMED_NARROWINGS, value)]);
-    Ok(tokio::task::spawn_blocking(move || store.txn(txn).is_ok()).await?)
 }

@@ -1,8 +1,9 @@
 //! Tests which uses are found, and when they are journaled.
 
-use super::uses::{Collector, backups, pods};
+use super::inventory::{self, UnmanagedPods};
+use super::uses::{Collector, pods};
 use super::*;
-use tidegate_domain::{BackupLocation, ClassIx, Fencing, Fleet, Millis, PoolIx, VolumeSettings};
+use tidegate_domain::{BackupLocation, ClassIx, Fencing, Fleet, Millis, Placement, PoolIx, VolumeSettings};
 use tidegate_proto::v1::workload_problem::Kind;
 use tidegate_proto::v1::{NodeLocation, WorkloadProblem, WorkloadReport};
 use tidegate_store::record::{CountryUse, UseKind};
@@ -26,6 +27,10 @@ fn countries(uses: &[CountryUse]) -> String {
         format!("{}{mark}", used.country.as_deref().unwrap_or("?"))
     };
     uses.iter().map(describe).collect::<Vec<_>>().join(" ")
+}
+
+fn backups(fleet: &Fleet, placement: &Placement, record: Option<&VolumeRecord>) -> Vec<CountryUse> {
+    inventory::backups(fleet, placement, record).into_iter().flat_map(|holder| holder.uses).collect()
 }
 
 fn running_on(label: &str, forbidden_country: &str) -> WorkloadReport {
@@ -181,12 +186,12 @@ fn only_unmanaged_pods_in_a_forbidden_cluster_are_a_doubt() {
     let dutch = tidegate_domain::Jurisdiction::new("NL").unwrap();
     fleet.classes[class.at()].permitted = tidegate_domain::Permitted::Only([dutch].into());
     let managed = fleet.placement_of(german).deployment.name.clone();
-    let mut unmanaged = uses::UnmanagedPods::default();
+    let mut unmanaged = UnmanagedPods::default();
     let report = WorkloadReport { other_pod_owners: vec![String::new(), managed], ..WorkloadReport::default() };
     unmanaged.note(&fleet, german, report);
-    let mut found = Collector::default();
-    unmanaged.add_to(&fleet, &mut found);
-    let found = &found.by_name(&fleet)["shop/eu"];
+    let [holder] = &unmanaged.holders(&fleet)[..] else { panic!("{unmanaged:?}") };
+    assert_eq!(holder.identity.classes, ["shop/eu"]);
+    let found = &holder.uses;
     assert_eq!(countries(found), "?");
     assert!(found[0].name.contains("Jobs") && found[0].name.ends_with("in DE"), "{found:?}");
 }

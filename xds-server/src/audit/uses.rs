@@ -9,27 +9,22 @@
 //! - Jobs of a managed CronJob: that of their cluster, because agents do not report their nodes. A Job counts until its
 //!   cluster reports that it has stopped. If that cluster is silent and forbidden, the country is unknown. A Job
 //!   without a grant counts when it is first reported, even if it has finished.
-//! - Databases with a `class`: that of each configured member's region. It is unknown if the member names no region of
-//!   the fleet.
+//! - Databases with a `class`: that of each member's region. It is unknown if the fleet never had that region.
+//! - Claims and volumes: that of their cluster.
 //! - Backups of volumes: those of the `backupLocation`, or of the holder's snapshots. It is unknown if the backup is in
 //!   a bucket that is not the configured one.
 //!
 //! The leader writes each change, and everything at the start of its term and every 30 minutes. A new leader that had
 //! watched the previous one records when it last saw it. `tidegate events` shows these entries.
 
-use crate::app::App;
 use crate::discovery::country_of_label;
-use crate::run_views::{JobEvidence, LiveJob, live_jobs, newly_ungranted_jobs, region_of};
+use crate::run_views::{JobEvidence, LiveJob, region_of};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_config::Database;
 use tidegate_controller::Model;
-use tidegate_domain::{
-    Batch, ClassIx, Fleet, Jurisdiction, Permitted, Placement, PolicyMask, PoolIx, RegionIx, RestoreLimits,
-};
+use tidegate_domain::{Batch, ClassIx, Fleet, Jurisdiction, Permitted, PolicyMask, PoolIx, RegionIx, RestoreLimits};
 use tidegate_proto::v1::WorkloadReport;
 use tidegate_proto::v1::workload_problem::Kind;
 use tidegate_store::record::{CountryUse, UseKind};
-use tidegate_volumes::VolumeRecord;
 
 /// The most names that are listed for one kind of use in one country.
 const NAMES_MAX: usize = 3;
@@ -37,88 +32,32 @@ const NAMES_MAX: usize = 3;
 const NAME_CHARS_MAX: usize = 200;
 
 /// By the name of the class. A class that uses nothing is absent.
-pub(super) type Uses = BTreeMap<String, Vec<CountryUse>>;
+pub(crate) type Uses = BTreeMap<String, Vec<CountryUse>>;
 
-pub(crate) fn observe(app: &App, model: &Model) -> Uses {
+/// Sorts the uses, each of which comes with the name of its class, into what the journal records.
+pub(super) fn by_class(model: &Model, uses: impl IntoIterator<Item = (String, CountryUse)>) -> Uses {
     let fleet = &*model.fleet;
+    let classes: Vec<ClassIx> = (0..fleet.classes.len()).map(ClassIx::from).collect();
+    let by_name: BTreeMap<String, ClassIx> = classes.iter().map(|class| (fleet.class_name(*class), *class)).collect();
     let mut found = Collector::default();
-    for database in app.databases.definitions() {
-        if let Some(class) = database.class_in(fleet) {
-            found.add(&[class], &members(fleet, &database));
-        }
-    }
-    let mut unmanaged = UnmanagedPods::default();
-    for (pool, _) in fleet.pools() {
-        let is_fresh = model.pods.pools.get(pool.at()).is_some_and(|observed| observed.fresh);
-        let report = if is_fresh { app.discovery.live_report(&fleet.pool_key(pool)) } else { None };
-        found.add(&fleet.placement_of(pool).classes, &pods(fleet, pool, report.as_ref()));
-        unmanaged.note(fleet, pool, report.unwrap_or_default());
-    }
-    unmanaged.add_to(fleet, &mut found);
-    let records = app.volumes.records().borrow().clone();
-    for placement in &fleet.kubernetes.placements {
-        let record = records.get(&placement.deployment).map(|record| &**record);
-        found.add(&placement.classes, &backups(fleet, placement, record));
-    }
-    let runs = app.runs.snapshot();
-    for batch in &fleet.kubernetes.batches {
-        let state = runs.get(batch.name.as_str());
-        if state.is_none_or(|state| state.store_error.is_some()) {
-            let doubt = format!("Jobs of {}: their record has not been read", batch.cron_job);
-            found.add(&[batch.class], &[used(UseKind::Pods, None, &doubt)]);
-        }
-        let Some(state) = state else { continue };
-        let mut jobs = live_jobs(&state.record, &state.facts);
-        jobs.extend(newly_ungranted_jobs(&state.record, state.facts.now_ms));
-        for job in jobs {
-            found.add(&[batch.class], &job_pods(fleet, batch, job));
+    let mut of_removed_classes = Uses::new();
+    for (class, mut used) in uses {
+        used.name = used.name.chars().take(NAME_CHARS_MAX).collect();
+        match by_name.get(&class) {
+            Some(class) => found.add(&[*class], &[used]),
+            // A proxy may still route a class that the fleet has lost.
+            None if used.kind == UseKind::Requests => of_removed_classes.entry(class).or_default().push(used),
+            None => {}
         }
     }
     found.mark_withheld(&model.mask);
     if RestoreLimits::is_unconfirmed(model.bundle.files()) {
-        let classes: Vec<ClassIx> = (0..fleet.classes.len()).map(ClassIx::from).collect();
         let doubt = format!("its permitted countries were {}", PolicyMask::WITHHELD);
         found.add(&classes, &[used(UseKind::Requests, None, &doubt)]);
     }
-    found.by_name(fleet)
-}
-
-/// Pods that share a workload's namespace in a cluster that is forbidden to it. They may hold its data, as a Job with the
-/// same image would, but nothing shows that.
-#[derive(Debug, Default)]
-pub(super) struct UnmanagedPods {
-    /// The pool whose agent saw them, and the name of their owner.
-    seen: Vec<(PoolIx, String)>,
-    /// The names that the fleet knows, by namespace. Their pods are judged by their own classes.
-    managed: BTreeMap<String, BTreeSet<String>>,
-}
-
-impl UnmanagedPods {
-    pub(super) fn note(&mut self, fleet: &Fleet, pool: PoolIx, report: WorkloadReport) {
-        let workload = &fleet.placement_of(pool).deployment;
-        let managed = self.managed.entry(workload.namespace.clone()).or_default();
-        managed.insert(workload.name.clone());
-        managed.extend(report.members);
-        self.seen.extend(report.other_pod_owners.into_iter().map(|owner| (pool, owner)));
-    }
-
-    pub(super) fn add_to(&self, fleet: &Fleet, found: &mut Collector) {
-        for (pool, owner) in &self.seen {
-            let placement = fleet.placement_of(*pool);
-            let namespace = &placement.deployment.namespace;
-            if self.managed.get(namespace).is_some_and(|managed| managed.contains(owner)) {
-                continue;
-            }
-            let cluster = fleet.cluster_of(*pool);
-            let country = fleet.regions[cluster.region.at()].jurisdiction;
-            let owner = if owner.is_empty() { "Jobs or other owners" } else { owner };
-            let place = format!("namespace {namespace} of cluster {}, in {country}", cluster.name);
-            let doubt = used(UseKind::Pods, None, &format!("unmanaged pods of {owner} ran in {place}"));
-            let mut classes = placement.classes.clone();
-            classes.retain(|class| !fleet.permits(*class, cluster.region));
-            found.add(&classes, &[doubt]);
-        }
-    }
+    let mut all = found.by_name(fleet);
+    all.extend(of_removed_classes);
+    all
 }
 
 #[derive(Debug, Default)]
@@ -159,29 +98,16 @@ impl Collector {
     }
 }
 
-fn used(kind: UseKind, country: Option<Jurisdiction>, name: &str) -> CountryUse {
+pub(super) fn used(kind: UseKind, country: Option<Jurisdiction>, name: &str) -> CountryUse {
     let country = country.map(|country| country.to_string());
-    CountryUse { kind, country, is_foreign_node: false, name: name.chars().take(NAME_CHARS_MAX).collect() }
+    CountryUse { kind, country, is_foreign_node: false, name: name.to_owned() }
 }
 
 /// A use of `region`. Its country is unknown if the provider contradicts the declaration.
-fn used_in(kind: UseKind, fleet: &Fleet, region: RegionIx, name: &str) -> Vec<CountryUse> {
+pub(super) fn used_in(kind: UseKind, fleet: &Fleet, region: RegionIx, name: &str) -> Vec<CountryUse> {
     let region = &fleet.regions[region.at()];
     let mut uses = vec![used(kind, Some(region.jurisdiction), name)];
     uses.extend(region.contradiction().map(|why| used(kind, None, &format!("{name}: {why}"))));
-    uses
-}
-
-/// Every configured member counts. One that is stopped or has left the group still has the data on its disk.
-fn members(fleet: &Fleet, database: &Database) -> Vec<CountryUse> {
-    let mut uses = Vec::new();
-    for member in &database.members {
-        let name = format!("member {} of {}", member.name, database.name);
-        match member.region.as_ref().and_then(|name| fleet.region(name)) {
-            Some(region) => uses.extend(used_in(UseKind::Database, fleet, region, &name)),
-            None => uses.push(used(UseKind::Database, None, &format!("{name}: it names no region of the fleet"))),
-        }
-    }
     uses
 }
 
@@ -224,7 +150,7 @@ pub(super) fn pods(fleet: &Fleet, pool: PoolIx, report: Option<&WorkloadReport>)
     uses
 }
 
-fn job_pods(fleet: &Fleet, batch: &Batch, job: LiveJob<'_>) -> Vec<CountryUse> {
+pub(super) fn job_pods(fleet: &Fleet, batch: &Batch, job: LiveJob<'_>) -> Vec<CountryUse> {
     let Some(region) = region_of(fleet, job.cluster) else { return Vec::new() };
     let name = format!("Jobs of {} in cluster {}", batch.cron_job, job.cluster);
     match job.evidence {
@@ -236,32 +162,4 @@ fn job_pods(fleet: &Fleet, batch: &Batch, job: LiveJob<'_>) -> Vec<CountryUse> {
             used_in(UseKind::Pods, fleet, region, &name)
         }
     }
-}
-
-/// The countries of the recovery points in a workload's `record`, which is `None` until it has been read.
-pub(super) fn backups(fleet: &Fleet, placement: &Placement, record: Option<&VolumeRecord>) -> Vec<CountryUse> {
-    let Some(settings) = &placement.volumes else { return Vec::new() };
-    let workload = &placement.deployment;
-    let Some(record) = record else {
-        return vec![used(UseKind::Backup, None, &format!("backups of {workload}: their record has not been read"))];
-    };
-    let location = &settings.backup_location;
-    let holder = fleet.kubernetes.clusters.iter().find(|cluster| cluster.name.as_str() == record.holder);
-    let mut uses = Vec::new();
-    for backup in &record.backups {
-        let is_snapshot = backup.claims.iter().any(|claim| !claim.snapshot_handle.is_empty());
-        let mut regions: Vec<RegionIx> = Vec::new();
-        if is_snapshot {
-            regions.extend(holder.map(|cluster| cluster.region));
-            regions.extend(holder.iter().flat_map(|cluster| &cluster.storage.snapshot_regions));
-        } else if backup.bucket == location.bucket {
-            regions.clone_from(&location.regions);
-        }
-        let name = if is_snapshot { format!("snapshots of {workload}") } else { format!("bucket {}", backup.bucket) };
-        if regions.is_empty() {
-            uses.push(used(UseKind::Backup, None, &format!("{name}: no region is declared for it")));
-        }
-        uses.extend(regions.into_iter().flat_map(|region| used_in(UseKind::Backup, fleet, region, &name)));
-    }
-    uses
 }

@@ -12,12 +12,13 @@
 //! withdrawn from DNS and reports no load are named without the delay.
 
 use super::Cells;
-use crate::runtime::{clock, progress_interval};
+use crate::runtime::{EvacuationWatch, clock, progress_interval};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_api::evacuations::{EvacuationResult, ItemKind};
 use tidegate_cells::Acknowledged;
-use tidegate_controller::{CellInput, ConnectedEdges, DrainPhase, Model};
+use tidegate_controller::{CellInput, ConnectedEdges, Model};
 use tidegate_domain::{Millis, Mono};
 use tidegate_xds::server::{Engine, NodeStatus};
 
@@ -115,7 +116,7 @@ pub(super) async fn watch(cells: Arc<Cells>, engine: Engine, cell_edges: Arc<dyn
             && cell_edges.have_acknowledged(model.generation);
         let acknowledged = match missing {
             Some(missing_edges) if is_complete => {
-                let drains = finished_drains(&model, &connected, now).collect();
+                let drains = finished_drains(&model, &cells.deps.evacuations);
                 Some((model.generation, Acknowledged { drains, missing_edges, ..Acknowledged::default() }))
             }
             _ => None,
@@ -133,11 +134,13 @@ fn acked_generation(stream: &NodeStatus) -> u64 {
 }
 
 /// The IDs of the drains that are done in this cell.
-fn finished_drains(model: &Model, connected: &ConnectedEdges, now: Mono) -> impl Iterator<Item = u64> {
-    let drains = model.intents.drains.iter();
-    drains
-        .filter(move |drain| model.drain_progress(drain, connected, now).phase == DrainPhase::Done)
-        .map(|drain| drain.id)
+fn finished_drains(model: &Model, evacuations: &EvacuationWatch) -> BTreeSet<u64> {
+    let is_done_here = |id: &u64| {
+        let Some(evacuation) = evacuations.of_drain(*id) else { return false };
+        let own = evacuation.items.iter().filter(|item| item.kind != ItemKind::Cell);
+        EvacuationResult::of(own) == EvacuationResult::Done
+    };
+    model.intents.drains.iter().map(|drain| drain.id).filter(is_done_here).collect()
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub(crate) use head::ConfigurationLoader;
 
 use crate::ownership::Claimant;
 use crate::runtime::server_client::ServerDialer;
-use crate::runtime::{InputSender, ModelWatch, Task};
+use crate::runtime::{EvacuationWatch, InputSender, ModelWatch, Task};
 use anyhow::{Result, bail};
 use futures::FutureExt;
 use std::collections::BTreeMap;
@@ -54,6 +54,7 @@ pub(crate) struct CellDependencies {
     pub(crate) global: Arc<dyn GlobalStore>,
     pub(crate) model: ModelWatch,
     pub(crate) inputs: InputSender,
+    pub(crate) evacuations: EvacuationWatch,
     /// Connects to the servers of other cells.
     pub(crate) dialer: ServerDialer,
 }

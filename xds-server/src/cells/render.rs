@@ -2,11 +2,13 @@
 
 use super::Cells;
 use crate::runtime::clock;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use tidegate_api as api;
+use tidegate_api::evacuations::{EvacuationItem, ItemKind, ItemState};
 use tidegate_cells::{CellState, Confirmed, Enforcement, Phase};
 use tidegate_controller::{CELL_REACHABLE_WITHIN, CellSnapshot, Model, region_resource, safe_limit};
-use tidegate_domain::{Cell, Millis, Mono, RegionIx};
+use tidegate_domain::{Cell, Drain, Millis, Mono, RegionIx};
 
 /// A server's view of a fleet that has cells.
 #[derive(Debug, Clone, Copy)]
@@ -82,11 +84,32 @@ impl<'a> Snapshot<'a> {
         lines.collect()
     }
 
-    /// Describes each other cell in which a drain is not done.
-    pub(crate) fn drain_waits(&self, id: u64) -> Vec<String> {
-        let waiting = self.state.enforcement(|confirmed| confirmed.drains.contains(&id)).waiting_for;
-        let others = waiting.iter().filter(|name| **name != self.state.name);
-        others.map(|name| format!("not done in every cell: {}", self.waiting_for(name))).collect()
+    /// The other cells in which a drain is not known to be done. Any cell can end a drill, so that one also needs to
+    /// hear the cells that have finished.
+    pub(crate) fn drain_items(&self, drain: &Drain) -> Vec<EvacuationItem> {
+        let cells = self.state.enforcement(|confirmed| confirmed.drains.contains(&drain.id));
+        let silent = cells.confirmed.iter().filter(|name| drain.drill && self.is_silent(name));
+        self.items(cells.waiting_for.iter().chain(silent), "not done in every cell")
+    }
+
+    /// The other cells that have not confirmed the active revision and every deny.
+    pub(crate) fn narrowing_items(&self) -> Vec<EvacuationItem> {
+        let mut waiting = BTreeSet::from_iter(self.revision().waiting_for);
+        waiting.extend(self.denies().into_iter().flat_map(|deny| deny.enforcement.waiting_for));
+        self.items(waiting.iter(), "not enforced in every cell")
+    }
+
+    fn is_silent(&self, name: &str) -> bool {
+        self.silence(name) >= CELL_REACHABLE_WITHIN
+    }
+
+    fn items<'b>(&self, cells: impl Iterator<Item = &'b String>, problem: &str) -> Vec<EvacuationItem> {
+        let item = |name: &String| {
+            let state = if self.is_silent(name) { ItemState::Unknown } else { ItemState::Moving };
+            let detail = format!("{problem}: {}", self.waiting_for(name));
+            EvacuationItem::new(format!("cell:{name}"), ItemKind::Cell, state, detail)
+        };
+        cells.filter(|name| **name != self.state.name).map(item).collect()
     }
 
     pub(super) fn quotas(&self) -> Vec<api::QuotaLine> {

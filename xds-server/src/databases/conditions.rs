@@ -74,11 +74,15 @@ fn of_database(database: &Database, line: &DatabaseLine, fleet: &Fleet) -> Vec<C
         all.push(Condition::warning(Kind::LostWrites, format!("database {name}: {report}")));
     }
     for (what, fix) in database.residency_errors(fleet) {
+        let fix = format!("finish what `tidegate evacuation show residency` lists for it, and {fix}");
         all.push(Condition::failed(Kind::DatabaseHazard, format!("database {name}: {what}")).with_fix(fix));
     }
     for BlockerLine { member, why, remedy, .. } in &line.outlook {
         let member = member.as_deref().unwrap_or_default();
-        if database.named(member).is_some_and(|member| member.promote) {
+        // A forbidden member is named above, and nothing about it is worth repairing.
+        let is_abroad =
+            |other: &BlockerLine| other.member.as_deref() == Some(member) && other.runbook == "blocked-forbidden";
+        if !line.outlook.iter().any(is_abroad) && database.named(member).is_some_and(|member| member.promote) {
             all.push(hazard(format!("database {name}: {member} {why}")).with_fix(format!("clears when: {remedy}")));
         }
     }

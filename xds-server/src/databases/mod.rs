@@ -9,6 +9,7 @@
 
 mod commands;
 mod conditions;
+mod copies;
 mod epochs;
 mod external;
 mod follow;
@@ -28,6 +29,7 @@ mod timeline;
 mod what_if;
 
 pub(crate) use commands::DatabaseHandle;
+pub(crate) use copies::{DatabaseView, Manager, MemberSighting};
 pub(crate) use locks::LOCK_PREFIX;
 pub(crate) use routes::{RouteExchange, Routes, forget_external_writers};
 
@@ -48,7 +50,9 @@ use std::time::Duration;
 use tidegate_api::{self as api, ApiError, Code};
 use tidegate_config::{Database, DatabaseEngine, load_databases};
 use tidegate_controller::{Input, Model};
-use tidegate_domain::{DatabaseRecord, DatabaseWriter, EpochStamp, FailoverPhase, Fleet, Health, Mono, RegionIx};
+use tidegate_domain::{
+    DatabaseRecord, DatabaseWriter, EpochStamp, FailoverPhase, Fleet, Health, MemberSet, Mono, RegionIx,
+};
 use tidegate_failover::core::coordinator::{Coordinator, CoordinatorInput};
 use tidegate_failover::core::{FailoverLimits, LeaseTimes};
 use tidegate_failover::{
@@ -86,6 +90,8 @@ pub(crate) struct Databases {
     configured: Mutex<Vec<Arc<Database>>>,
     /// Changes to the files that are not in effect, and why.
     ignored_changes: Mutex<Vec<String>>,
+    /// By database: the members that must leave.
+    evicted: Mutex<BTreeMap<String, MemberSet>>,
     /// The databases' TCP routes, which followers serve too.
     pub routes: Arc<Routes>,
 }
@@ -228,24 +234,6 @@ impl Databases {
         Ok(status.map(|status| WriterNaming { status, routes: Arc::clone(&self.routes) }))
     }
 
-    /// One message for each member that `fleet` would not permit.
-    pub(crate) fn residency_warnings(&self, fleet: &Fleet) -> Vec<String> {
-        let warnings = |database: Arc<Database>| {
-            let effect = match database.engine {
-                _ if database.external.is_some() => {
-                    "such a member gets no route, and only its owner can remove its data"
-                }
-                DatabaseEngine::Postgresql => "such a member gets no route and is never promoted",
-                DatabaseEngine::Mysql => "such a member is taken out of the group",
-            };
-            let errors = database.residency_errors(fleet).into_iter();
-            errors.map(move |(what, _)| format!("database {}: {what}; {effect}", database.name))
-        };
-        let coordinated = self.snapshots().into_iter().map(|(database, _)| database);
-        let external = self.external().into_iter().map(|status| status.snapshot.database);
-        coordinated.chain(external).flat_map(warnings).collect()
-    }
-
     /// Renders the database metrics in Prometheus text format.
     #[must_use]
     pub(crate) fn page(&self) -> String {
@@ -262,7 +250,8 @@ impl Databases {
     }
 
     fn input_for(&self, database: &Database, model: &Model) -> CoordinatorInput {
-        CoordinatorInput { proxies: self.routes.proxies(database), ..current_input(database, model) }
+        let evicted = lock(&self.evicted).get(database.name.as_str()).copied().unwrap_or_default();
+        CoordinatorInput { proxies: self.routes.proxies(database), evicted, ..current_input(database, model) }
     }
 
     fn snapshots(&self) -> Vec<(Arc<Database>, DatabaseSnapshot)> {

@@ -43,6 +43,10 @@ pub(crate) fn detail(database: &Database, record: &DatabaseRecord) -> String {
     match (&record.phase, &record.last_promotion) {
         (FailoverPhase::Blocked(why), _) => format!(": {}", blocker_message(database, why)),
         (FailoverPhase::Promoting(_), Some(choice)) => format!(": {}", promotion(database, choice).message()),
+        _ if !record.membership.barred.is_empty() => {
+            let names = Vec::from_iter(record.membership.barred.iter().map(|id| name(database, id)));
+            format!("; barred as removed or forbidden: {}", names.join(", "))
+        }
         _ => String::new(),
     }
 }

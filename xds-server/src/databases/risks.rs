@@ -24,6 +24,10 @@ fn primary(snapshot: &DatabaseSnapshot) -> Option<MemberId> {
     RecordSummary::of(record, record.stamp.incarnation)?.primary
 }
 
+fn has_barred_primary(snapshot: &DatabaseSnapshot) -> bool {
+    snapshot.record.as_ref().zip(primary(snapshot)).is_some_and(|(record, id)| record.membership.barred.contains(id))
+}
+
 /// The synchronous standbys whose PostgreSQL is not known to be stopped.
 pub(crate) fn running(snapshot: &DatabaseSnapshot) -> MemberSet {
     let stopped = |id: &MemberId| match snapshot.members.get(id) {
@@ -38,7 +42,8 @@ pub(crate) fn replicating(snapshot: &DatabaseSnapshot) -> MemberSet {
     // A standby may keep replicating while probers see its region as down, so only lag shows that it has stopped.
     let is_lag = |rejection: &CandidateRejection| matches!(rejection, CandidateRejection::Lagging { .. });
     let lagging = snapshot.outlook.iter().filter(|(_, rejections)| rejections.iter().any(is_lag));
-    running(snapshot).difference(lagging.map(|(id, _)| *id).collect())
+    let barred = snapshot.record.as_ref().map(|record| record.membership.barred).unwrap_or_default();
+    running(snapshot).difference(barred).difference(lagging.map(|(id, _)| *id).collect())
 }
 
 /// Whether writes are being acknowledged, as far as the coordinator knows.
@@ -46,7 +51,7 @@ pub(crate) fn serves(snapshot: &DatabaseSnapshot) -> bool {
     let has_quorum =
         snapshot.record.as_ref().is_some_and(|record| replicating(snapshot).len() >= u32::from(record.sync.quorum));
     let has_primary = primary(snapshot).is_some_and(|id| !is_down(snapshot, id) && !is_restarting(snapshot, id));
-    has_quorum && has_primary && group::write_block(snapshot).is_none()
+    has_quorum && has_primary && !has_barred_primary(snapshot) && group::write_block(snapshot).is_none()
 }
 
 /// The record, if the database [`serves`] writes.
@@ -64,6 +69,7 @@ pub(crate) fn outage(database: &Database, snapshot: &DatabaseSnapshot) -> Option
     }
     let record = snapshot.record.as_ref()?;
     let name = &database.name;
+    let barred_standbys = record.sync.standbys.intersection(record.membership.barred);
     let message = match (&record.phase, &snapshot.held, primary(snapshot)) {
         (FailoverPhase::Blocked(why), ..) => {
             let awaited = super::render::missing_position(database, snapshot);
@@ -76,8 +82,15 @@ pub(crate) fn outage(database: &Database, snapshot: &DatabaseSnapshot) -> Option
             let more = if snapshot.paused { ", and automation is paused: promote a standby manually" } else { "" };
             format!("the primary of database {name} is down{more}")
         }
+        (_, None, Some(id)) if has_barred_primary(snapshot) => format!(
+            "database {name} takes no writes: residency forbids its primary {id}, and no permitted member can take over yet"
+        ),
         (_, None, Some(id)) if is_restarting(snapshot, id) => format!(
             "the primary of database {name} takes no writes, and is given its restartGrace: `tidegate promote {name} --reason WHY` ends the wait"
+        ),
+        (_, None, Some(_)) if !barred_standbys.is_empty() => format!(
+            "writes to database {name} are waiting, because {} is barred as removed or forbidden: add a permitted member, lower writesWaitFor, or permit that country again",
+            Vec::from_iter(barred_standbys.iter().map(|id| id.to_string())).join(" and ")
         ),
         (_, None, Some(_)) => format!(
             "writes to database {name} are waiting: fewer than the required {} synchronous standbys are replicating",
@@ -123,11 +136,15 @@ pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
             continue;
         }
         let forbidden = rejections.iter().filter(|refusal| matches!(refusal, CandidateRejection::Forbidden(_)));
-        all.extend(forbidden.map(|why| format!("{who} {why}: remove it from the members and delete its copy")));
+        let state = if record.membership.barred.contains(*id) { ", and is barred" } else { "" };
+        all.extend(forbidden.map(|why| format!("{who} {why}{state}: {FORBIDDEN_REMEDY}")));
         if rejections.contains(&CandidateRejection::NeverPromoted) {
             continue;
         }
         let is_synchronous = record.sync.quorum > 0 && record.sync.standbys.contains(*id);
+        if record.membership.barred.contains(*id) {
+            continue;
+        }
         if record.membership.leaving.intersection(record.membership.acknowledged).contains(*id) {
             all.push(format!("{who} is unresponsive but still counted: writes would stop if the store failed"));
         } else if is_synchronous && let Some(why) = rejections.first() {
@@ -138,6 +155,10 @@ pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
     }
     all
 }
+
+/// In this order, because Tidegate no longer sees whether a removed member runs.
+const FORBIDDEN_REMEDY: &str =
+    "stop it, delete its copy, attest that, and then remove it; see `tidegate evacuation show`";
 
 pub(crate) const SLOTS_REMEDY: &str = "let the consumer advance the slot, or drop it";
 

@@ -38,7 +38,7 @@ fn blocked_snapshot(why: FailoverBlocker) -> DatabaseSnapshot {
     let members: MemberSet = [a, b, c].into_iter().collect();
     let record = DatabaseRecord {
         stamp,
-        membership: DatabaseMembership { members, acknowledged: MemberSet::only(a), leaving: MemberSet::NONE },
+        membership: DatabaseMembership { members, acknowledged: MemberSet::only(a), ..DatabaseMembership::default() },
         sample: Some(PrimarySample { position, system_id: 7, taken_at: Wall(10_000) }),
         sync: SyncMode::default(),
         ..record(FailoverPhase::Blocked(why))

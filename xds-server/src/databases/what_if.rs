@@ -6,7 +6,7 @@
 use crate::databases::render::{name, with_names};
 use crate::databases::risks::{replicating, running, serving_record};
 use anyhow::{anyhow, bail};
-use tidegate_config::{Database, DatabaseEngine};
+use tidegate_config::{Database, DatabaseEngine, DatabaseMember};
 use tidegate_domain::{MemberId, MemberSet};
 use tidegate_failover::DatabaseSnapshot;
 use tidegate_failover::core::PostgresState;
@@ -18,8 +18,7 @@ pub(crate) fn what_if(
     snapshot: &DatabaseSnapshot,
     locations: &[String],
 ) -> anyhow::Result<String> {
-    let is_lost = |region: String| locations.iter().any(|p| *p == region || region.split('/').next() == Some(p));
-    let lost_members = database.members.iter().filter(|m| m.region.as_ref().is_some_and(|r| is_lost(r.to_string())));
+    let lost_members = database.members.iter().filter(|m| locations.iter().any(|location| is_in(m, location)));
     let lost: MemberSet = lost_members.map(|member| member.id).collect();
     let serving = serving_record(snapshot);
     let Some((record, primary)) = serving.and_then(|record| Some((record, record.primary?))) else {
@@ -64,6 +63,12 @@ pub(crate) fn what_if(
         _ if surviving_standbys <= quorum => Err(anyhow!("{follows}, but {waits}")),
         _ => Ok(format!("{follows}; no acknowledged write is lost")),
     }
+}
+
+/// Whether a member is in this provider or region.
+pub(super) fn is_in(member: &DatabaseMember, location: &str) -> bool {
+    let Some(region) = member.region.as_ref().map(ToString::to_string) else { return false };
+    region == location || region.split('/').next() == Some(location)
 }
 
 fn may_be_old_copy(snapshot: &DatabaseSnapshot, id: MemberId) -> bool {

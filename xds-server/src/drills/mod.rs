@@ -6,14 +6,15 @@
 mod record;
 mod switchovers;
 
-pub(crate) use switchovers::{DrillDatabases, Switchover, SwitchoverStart};
+pub(crate) use switchovers::{DrillDatabases, Switchover, SwitchoverStart, describe_refusal};
 pub(crate) use tidegate_incidents::drills::DrillHistory;
 
-use crate::runtime::{ModelWatch, clock, lock};
+use crate::runtime::{EvacuationWatch, ModelWatch, clock, lock};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tidegate_api::evacuations::EvacuationItem;
 use tidegate_api::{self as api, ApiError, Code, DrillPhase};
 use tidegate_controller::{DrillForecast, Model};
 use tidegate_domain::{Drain, Millis, Mono};
@@ -41,6 +42,7 @@ const NOT_DETECTION: &str = "A drill tests evacuation, not detection. The locati
 pub(crate) struct Drills {
     store: Arc<dyn Store>,
     model: ModelWatch,
+    evacuations: EvacuationWatch,
     /// Held while a drill starts too, so that the task does not take that drill for another cell's.
     progress: tokio::sync::Mutex<Progress>,
     /// By location.
@@ -69,8 +71,8 @@ pub(crate) struct NewDrill<'a> {
 }
 
 impl Drills {
-    pub(crate) fn new(store: Arc<dyn Store>, model: ModelWatch) -> Self {
-        Self { store, model, progress: tokio::sync::Mutex::default(), histories: Mutex::default() }
+    pub(crate) fn new(store: Arc<dyn Store>, model: ModelWatch, evacuations: EvacuationWatch) -> Self {
+        Self { store, model, evacuations, progress: tokio::sync::Mutex::default(), histories: Mutex::default() }
     }
 
     /// What the drills of this provider or region have shown.
@@ -202,7 +204,11 @@ impl Drills {
     async fn measure(&self, progress: &mut Progress) -> Result<(), StoreError> {
         let Some(model) = self.model.latest().filter(|model| model.is_leader) else { return Ok(()) };
         let Some(tracker) = &mut progress.running else { return Ok(()) };
-        let sample = take_sample(model, tracker.report(), tracker.priced_generation()).await;
+        let mut sample = take_sample(model, tracker.report(), tracker.priced_generation()).await;
+        sample.unfinished = match self.evacuations.of_drain(tracker.report().id) {
+            Some(evacuation) => evacuation.items.iter().find(|item| item.is_unfinished()).map(EvacuationItem::message),
+            None => Some("nothing in the location had been observed".to_owned()),
+        };
         if !sample.is_running && tracker.report().end.is_none() {
             let ended = off_runtime(Arc::clone(&self.store), record::read_end).await?;
             tracker.end(ended, sample.wall);

@@ -109,7 +109,7 @@ async fn successor(
         let dry_run = Switchover { database: line.name.clone(), to, dry_run: true, ..Switchover::default() };
         match databases.switch_over(dry_run).await {
             Ok(_) => return Ok(member.name.clone()),
-            Err(error) => refusals.push(format!("{}: {}", member.name, describe(&error))),
+            Err(error) => refusals.push(format!("{}: {}", member.name, describe_refusal(&error))),
         }
     }
     let why = format!("database {} has no member outside {location} that could take over", line.name);
@@ -117,7 +117,7 @@ async fn successor(
     Err(Box::new(ApiError::new(Code::DrillRefused, why, remedy).with_details(refusals)))
 }
 
-fn describe(error: &ApiError) -> String {
+pub(crate) fn describe_refusal(error: &ApiError) -> String {
     // The message of a blocked promotion says only that nothing was changed.
     if error.details.is_empty() { error.message.clone() } else { error.details.join("; ") }
 }
@@ -228,7 +228,7 @@ impl Mover<'_> {
             match self.databases.switch_over(self.request(to)).await {
                 Ok(start) => break start,
                 Err(error) if clock::mono() >= deadline => {
-                    return Some(DrillSwitchover::Failed { why: describe(&error) });
+                    return Some(DrillSwitchover::Failed { why: describe_refusal(&error) });
                 }
                 Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
             }

@@ -45,6 +45,7 @@ fn name_report(result: v1::EntryNameResult) -> NameReport {
         host: finding(result.host),
         dns_servers: result.dns_servers.into_iter().map(|(server, code)| (server, finding(code))).collect(),
         targets: result.targets.into_iter().map(|(host, result)| (host, target(result))).collect(),
+        given_out: result.given_out,
     }
 }
 

@@ -29,12 +29,16 @@ pub(super) async fn deny(
     let command = OperatorCommand::Deny { country: country.clone(), scope: scope.clone(), dry_run };
     let role = if dry_run { Role::Viewer } else { Role::Operator };
     let write = AuditedWrite::new(&app, &caller, role, command.description(), &reason).await?;
-    let CommandReply { mut messages, changed, .. } = write.submit(command).await?;
-    let model = app.model()?;
-    if let (Some(cell), Ok(country)) = (&model.fleet.local_cell, Jurisdiction::new(&country.to_uppercase())) {
-        let denied = model.whole_fleet.for_cell(cell, &[Deny { country, scope: scope.clone() }]);
-        messages.extend(app.databases.residency_warnings(&denied));
+    let before = app.model()?;
+    let mut effects = Vec::new();
+    if let (Some(cell), Ok(country)) = (&before.fleet.local_cell, Jurisdiction::new(&country.to_uppercase())) {
+        let denied = before.whole_fleet.for_cell(cell, &[Deny { country, scope: scope.clone() }]);
+        effects.extend(app.databases.writes_stopped_by(&before.fleet, &denied));
+        effects.extend(app.evacuations.preview_narrowing(&denied, &before.mask));
     }
+    let CommandReply { mut messages, changed, .. } = write.submit(command).await?;
+    messages.extend(effects);
+    let model = app.model()?;
     let denies = Snapshot::of(&model).map(|snapshot| snapshot.denies()).unwrap_or_default();
     let deny = denies.into_iter().find(|deny| deny.country.eq_ignore_ascii_case(&country) && deny.scope == scope);
     Ok(Json(api::DenyAnswer { api_version: api::VERSION.to_owned(), deny, changed, messages }))

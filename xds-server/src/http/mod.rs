@@ -13,6 +13,7 @@ mod cost;
 mod dns;
 mod drills;
 mod endpoints;
+mod evacuations;
 mod extract;
 mod fleet;
 mod forward;
@@ -172,6 +173,9 @@ fn fleet_routes() -> Vec<Route> {
         Route::post("/v1/volumes/{namespace}/{name}/migrate", ServiceWrite(Operator), volumes::migrate),
         Route::get("/v1/runs", Read(Viewer), runs::runs),
         Route::post("/v1/runs/{batch}/{job}/attest", Write(Admin), runs::attest).uninterrupted(),
+        Route::get("/v1/evacuations", Read(Viewer), evacuations::evacuations),
+        Route::get("/v1/evacuations/{id}", Read(Viewer), evacuations::evacuation),
+        Route::post("/v1/evacuations/{id}/actions", Write(Admin), evacuations::act_on_items).uninterrupted(),
         Route::get("/v1/splits", Read(Viewer), reads::splits),
         Route::get("/v1/whoami", Read(Viewer), fleet::whoami),
         Route::get("/v1/regions", Read(Viewer), fleet::regions),
@@ -286,6 +290,9 @@ async fn metrics(app: Shared) -> Result<String, HttpError> {
         broken_store_members: app.broken_store_members().len(),
         has_store_alarm: model.is_some_and(|model| app.control_plane.problem(model).is_some()),
         cell_problems: &model.map(|model| app.cells.conditions(model)).unwrap_or_default(),
+        evacuation_problems: &model
+            .map(|model| app.evacuations.conditions(model, crate::runtime::clock::wall()))
+            .unwrap_or_default(),
     });
     let pages = [
         scraped.map_err(|error| ApiError::new(Code::Internal, error.to_string(), "report this as a bug"))?,

@@ -2,9 +2,9 @@
 //! other builds need not compile the derivation.
 
 use super::{
-    approvals, backup, cells, checks, config_diff, cost, dns, drills, endpoints, fleet, hand_back, history, impact,
-    incidents, journal, kubernetes, locks, observed, opa, problems, readiness, reads, rollouts, routes, runs, servers,
-    sign_in, stores, tokens, volumes, writes,
+    approvals, backup, cells, checks, config_diff, cost, dns, drills, endpoints, evacuations, fleet, hand_back,
+    history, impact, incidents, journal, kubernetes, locks, observed, opa, problems, readiness, reads, rollouts,
+    routes, runs, servers, sign_in, stores, tokens, volumes, writes,
 };
 use tidegate_api::document::{self, AuthAndErrors};
 use utoipa::OpenApi;
@@ -23,6 +23,9 @@ use utoipa::OpenApi;
         volumes::migrate,
         runs::runs,
         runs::attest,
+        evacuations::evacuations,
+        evacuations::evacuation,
+        evacuations::act_on_items,
         cells::cells,
         cells::deny,
         cells::lift,

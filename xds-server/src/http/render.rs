@@ -2,15 +2,18 @@
 
 use super::abridge;
 use crate::app::App;
-use crate::cells::render::Snapshot;
 use crate::runtime::clock;
 use tidegate_api as api;
 use tidegate_api::conditions::{Condition, Kind};
+use tidegate_api::evacuations::{EvacuationItem, EvacuationResult, ItemKind, ItemState};
 use tidegate_api::render;
 use tidegate_api::tokens::hex;
 use tidegate_conditions::{outages, status};
 use tidegate_controller::{DrainPhase, DrainProgress, Model, StoreState};
 use tidegate_domain::{Drain, Health, Mono, Subject};
+
+/// The most items of its evacuation that the state of a drain names.
+const DRAIN_ITEMS_MAX: usize = 10;
 
 pub(super) fn store(state: &StoreState) -> String {
     match state {
@@ -169,13 +172,18 @@ pub(super) fn decision_line(model: &Model) -> Option<api::DecisionLine> {
 
 pub(super) fn drain(app: &App, model: &Model, drain: &Drain) -> api::DrainState {
     let fleet = &model.fleet;
-    let DrainProgress { phase, left, names_left, milli_rps, open, mut waits } =
+    let DrainProgress { phase, left, names_left, milli_rps, open, waits, .. } =
         model.drain_progress(drain, &app.peers.connected(), clock::mono());
-    // A drain that is done here is not reported as done while another cell is still working on it, or a Job runs.
-    let mut unfinished = Snapshot::of(model).map(|cells| cells.drain_waits(drain.id)).unwrap_or_default();
-    unfinished.extend(crate::run_views::drain_waits(fleet, &app.runs.snapshot(), drain));
-    let phase = if phase == DrainPhase::Done && !unfinished.is_empty() { DrainPhase::Emptying } else { phase };
-    waits.extend(unfinished);
+    let evacuation = app.evacuations.watch().of_drain(drain.id);
+    let is_done = evacuation.as_ref().is_some_and(|evacuation| evacuation.result == EvacuationResult::Done);
+    let phase = match phase {
+        DrainPhase::Stepping => "stepping",
+        DrainPhase::Acking => "acking",
+        DrainPhase::Emptying | DrainPhase::Done if is_done => "done",
+        DrainPhase::Emptying | DrainPhase::Done => "emptying",
+    };
+    let items = evacuation.as_ref().map_or(&[][..], |evacuation| evacuation.items.as_slice());
+    let waits = drain_waits(waits, items, phase);
     let left = left.into_iter().map(|(class, group, share)| api::ClassShare {
         class: fleet.class_name(class),
         group: fleet.groups[group.at()].name.to_string(),
@@ -186,12 +194,6 @@ pub(super) fn drain(app: &App, model: &Model, drain: &Drain) -> api::DrainState 
         group: fleet.ingress.edges[remaining.edge.at()].group.to_string(),
         share_bps: remaining.share.get(),
     });
-    let phase = match phase {
-        DrainPhase::Stepping => "stepping",
-        DrainPhase::Acking => "acking",
-        DrainPhase::Emptying => "emptying",
-        DrainPhase::Done => "done",
-    };
     api::DrainState {
         id: drain.id,
         location: drain.scope.name(fleet),
@@ -210,4 +212,19 @@ pub(super) fn drain(app: &App, model: &Model, drain: &Drain) -> api::DrainState 
         waits,
         phase: phase.to_owned(),
     }
+}
+
+/// Adds to the `traffic`'s waits the other items that keep a drain from being done or, once it is, those that stay.
+fn drain_waits(traffic: Vec<String>, items: &[EvacuationItem], phase: &str) -> Vec<String> {
+    let is_shown = |item: &&EvacuationItem| {
+        let is_traffic = matches!(item.kind, ItemKind::Requests | ItemKind::DnsAnswers);
+        !is_traffic && if phase == "done" { item.state == ItemState::Staying } else { item.is_unfinished() }
+    };
+    let mut shown = Vec::from_iter(items.iter().filter(is_shown));
+    shown.sort_by_key(|item| (item.state, item.kind != ItemKind::DatabaseMember));
+    let mut others = Vec::from_iter(shown.iter().take(DRAIN_ITEMS_MAX).map(|item| item.message()));
+    if shown.len() > DRAIN_ITEMS_MAX {
+        others.push(format!("`tidegate evacuation show` lists {} more", shown.len() - DRAIN_ITEMS_MAX));
+    }
+    if phase == "emptying" { [others, traffic].concat() } else { [traffic, others].concat() }
 }

@@ -17,8 +17,10 @@ use tidegate_api::{ApiError, Code};
 use tidegate_config::Loaded;
 use tidegate_controller::{
     CommandReply, DrainCommand, DrainOwner, Input, Model, OperatorCommand, RampCommand, ReloadCommand, RestoreCommand,
+    takes_whole_location,
 };
-use tidegate_domain::{Fleet, Millis, RestoreLimits};
+use tidegate_domain::{Drain, Fleet, Millis, Name, Principal, RestoreLimits};
+use tidegate_store::record::Location;
 use tidegate_translate::hosts;
 
 /// Default grace period for open streams.
@@ -144,16 +146,51 @@ pub(super) async fn drain(
     app: Shared,
     JsonBody(request): JsonBody<api::DrainRequest>,
 ) -> JsonResult<api::DrainAnswer> {
-    let api::DrainRequest { location, service, for_ms, grace_ms, break_glass, reason, dry_run } = request;
+    let api::DrainRequest { location, service, for_ms, grace_ms, break_glass, keep_databases, reason, dry_run } =
+        request;
     let duration = for_ms.map(Millis);
     let grace = grace_ms.map_or(GRACE, Millis);
     let scope = Scope::of_service(service.as_deref());
     // A preview also sets this, so that it predicts the refusals that the caller's drain would meet.
     let is_operator_of = |service: &str| caller.grants.allows_service(Role::Operator, service);
     let limited = !caller.grants.allows(Role::Operator) && service.as_deref().is_some_and(is_operator_of);
-    let drain = DrainCommand { location, service, duration, grace, break_glass, limited, dry_run };
-    let command = OperatorCommand::Drain(drain);
-    submit_drain_or_restore(&app, &caller, &scope, &reason, dry_run, command).await
+    let drain = DrainCommand { location, service, duration, grace, break_glass, keep_databases, limited, dry_run };
+    let command = OperatorCommand::Drain(drain.clone());
+    let Json(mut answer) = submit_drain_or_restore(&app, &caller, &scope, &reason, dry_run, command).await?;
+    let id = answer.id;
+    let mut moves_databases = false;
+    let listed = |model: &Model| {
+        let found = listed_drain(model, &drain, id, &caller.subject)?;
+        moves_databases = found.moves_databases;
+        Some(found)
+    };
+    answer.items = app.evacuations.preview_drain(listed);
+    answer.warnings.extend(app.databases.writes_stopped_without(&drain.location, moves_databases));
+    Ok(Json(answer))
+}
+
+/// The drain that a request has started or changed, or would. `None` for an endpoint that is named without its prefix.
+fn listed_drain(model: &Model, command: &DrainCommand, id: u64, by: &str) -> Option<Drain> {
+    let fleet = &model.fleet;
+    let scope = Location::new(&command.location).ok()?.scope(fleet)?;
+    let service = command.service.as_ref().and_then(|name| fleet.service(&Name::new(name).ok()?));
+    let is_same =
+        |drain: &&Drain| drain.id == id || (drain.scope == scope && drain.service == service && drain.by.0 == by);
+    let existing = model.intents.drains.iter().filter(|drain| !drain.drill).find(is_same);
+    let may_move = existing.map_or(takes_whole_location(scope, service), |drain| drain.moves_databases);
+    Some(Drain {
+        id,
+        scope,
+        service,
+        until: None,
+        grace: command.grace,
+        break_glass: command.break_glass,
+        drill: false,
+        moves_databases: may_move && !command.keep_databases,
+        reason: String::new(),
+        by: Principal(by.to_owned()),
+        at: clock::wall(),
+    })
 }
 
 /// Ends drains. A viewer may preview it with `dry_run`.
@@ -393,17 +430,19 @@ pub(super) async fn prepare(
     reload.removals.extend(app.volumes.interrupted_moves(&model.whole_fleet, &reload.candidate.fleet));
     // `start::candidate` has evaluated the policy, so this reads its cached answers.
     let mask = reload.candidate.bundle.mask(&reload.candidate.fleet, None).mask;
-    notes.extend(workload_warnings(app, &model.whole_fleet, &reload.candidate.fleet.restricted(&mask, &[])));
+    let restricted = reload.candidate.fleet.restricted(&mask, &[]);
+    let stopped_writes = app.databases.writes_stopped_by(&model.fleet, &restricted);
+    notes.extend_from_slice(&stopped_writes);
+    // Nobody is there to accept the gap of a policy that was polled, and residency wins.
+    if !reload.unattended {
+        reload.stopped_writes = stopped_writes;
+    }
+    reload.evacuated = app.evacuations.preview_narrowing(&restricted, &mask);
+    notes.extend_from_slice(&reload.evacuated);
+    notes.extend(crate::runs::changes::suspension_warnings(&model.whole_fleet, &restricted, &app.runs.snapshot()));
     notes.extend(resolve_hosts(app, &model.fleet, &reload.candidate.fleet).await?);
     notes.extend(app.issuer_keys.prepare(&reload.candidate.fleet).await);
     Ok((reload, notes))
-}
-
-/// The effects of a new fleet on databases and batches.
-fn workload_warnings(app: &App, active: &Fleet, new: &Fleet) -> Vec<String> {
-    let mut warnings = app.databases.residency_warnings(new);
-    warnings.extend(crate::runs::changes::suspension_warnings(active, new, &app.runs.snapshot()));
-    warnings
 }
 
 /// Resolves a new fleet's host names before edges receive it. Returns a warning if some do not resolve.

@@ -13,8 +13,8 @@ use tidegate_proto::otlp::metrics_service_server::{MetricsService, MetricsServic
 use tidegate_proto::otlp::{AggregationTemporality, ExportMetricsServiceRequest, ExportMetricsServiceResponse, Metric};
 use tidegate_proto::v1::RequestRow;
 use tidegate_translate::request_stats::{
-    CLIENT_ERRORS, COMPLETED, DURATION, FAILED, LISTENER_CLIENT_ERRORS, LISTENER_REDIRECTS, NODE_HEADER, REDIRECTS,
-    listener_statistic, split_name,
+    CHANGING_LISTENERS, CLIENT_ERRORS, COMPLETED, DURATION, FAILED, LISTENER_CLIENT_ERRORS, LISTENER_REDIRECTS,
+    NODE_HEADER, REDIRECTS, listener_statistic, split_name,
 };
 use tidegate_xds::server::PeerInfo;
 use tonic::{Request, Response, Status};
@@ -43,7 +43,11 @@ impl MetricsService for EnvoyStats {
             .get(NODE_HEADER)
             .and_then(|id| std::str::from_utf8(id.as_bytes()).ok())
             .unwrap_or_default();
-        self.0.record_statistics(node, scopes.flat_map(|scope| &scope.metrics).filter_map(row).collect());
+        let metrics = scopes.flat_map(|scope| &scope.metrics);
+        if let Some(count) = metrics.clone().filter_map(changing_listeners).reduce(u64::saturating_add) {
+            self.0.record_changing_listeners(node, count);
+        }
+        self.0.record_statistics(node, metrics.filter_map(row).collect());
         Ok(Response::new(ExportMetricsServiceResponse {}))
     }
 }
@@ -67,6 +71,13 @@ fn row(metric: &Metric) -> Option<RequestRow> {
         _ => return None,
     }
     Some(row)
+}
+
+fn changing_listeners(metric: &Metric) -> Option<u64> {
+    if !CHANGING_LISTENERS.contains(&metric.name.as_str()) {
+        return None;
+    }
+    u64::try_from(metric.gauge.as_ref()?.data_points.first()?.as_int).ok()
 }
 
 fn counter(metric: &Metric) -> Option<u64> {

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::{self as api, ImpactLine, ImpactPoint, Overload, RequestFigures};
 use tidegate_controller::{ClassLoad, Now};
-use tidegate_domain::{Fleet, Mono, Revision, Route, UpstreamProtocol};
+use tidegate_domain::{Fleet, Millis, Mono, Revision, Route, UpstreamProtocol};
 use tidegate_incidents::impact::{
     ClassNames, Counts, EarlierOutages, FLEET, OverloadWatch, Period, RequestHistory, Selection, Window,
 };
@@ -17,6 +17,8 @@ use tidegate_xds::server::lrs::ClusterLoad;
 
 /// Maximum pairs of class and region that this server's proxies report within a second. Further ones are not counted.
 const PENDING_MAX: usize = 200_000;
+/// Envoy exports its statistics every 5 s.
+const LISTENERS_KEPT_FOR: Millis = Millis(60_000);
 /// No class or region has a longer name.
 const NAME_BYTES_MAX: usize = 256;
 
@@ -82,6 +84,8 @@ pub(crate) struct ImpactTracker {
     pending: Mutex<BTreeMap<(String, String), Counts>>,
     /// Their redirects and client errors again, each with its proxy.
     pending_by_proxy: Mutex<Vec<RequestRow>>,
+    /// See [`Self::changing_listeners`].
+    changing_listeners: Mutex<BTreeMap<String, (Mono, u64)>>,
     /// Locked before `history`, if both are.
     recent: Mutex<Recent>,
     pub(super) history: Mutex<RequestHistory>,
@@ -96,6 +100,7 @@ impl ImpactTracker {
             started: started.mono,
             pending: Mutex::default(),
             pending_by_proxy: Mutex::default(),
+            changing_listeners: Mutex::default(),
             recent: Mutex::new(Recent {
                 catalog: Catalog::default(),
                 window: Window::new(started.mono),
@@ -177,6 +182,23 @@ impl ImpactTracker {
         self.record(rows);
     }
 
+    /// Notes how many listeners an Envoy is replacing. It takes the way of the counts, which reach every server.
+    pub(super) fn record_changing_listeners(&self, proxy: &str, count: u64) {
+        let mut pending = lock(&self.pending_by_proxy);
+        if !proxy.is_empty() && proxy.len() <= NAME_BYTES_MAX && pending.len() < PENDING_MAX {
+            pending.push(RequestRow {
+                proxy: proxy.to_owned(),
+                changing_listeners: Some(count),
+                ..RequestRow::default()
+            });
+        }
+    }
+
+    /// The time of an Envoy's latest statistics, and the number of listeners that it was replacing.
+    pub(crate) fn changing_listeners(&self, proxy: &str) -> Option<(Mono, u64)> {
+        lock(&self.changing_listeners).get(proxy).copied()
+    }
+
     fn record_by_proxy(&self, proxy: &str, rows: &[RequestRow]) {
         let mut pending = lock(&self.pending_by_proxy);
         for row in rows.iter().filter(|row| row.region.is_empty() && (row.redirects > 0 || row.client_errors > 0)) {
@@ -212,6 +234,8 @@ impl ImpactTracker {
             pending.into_iter().map(|((class, region), counts)| counts.into_row(class, region)).collect();
         own_rows.append(&mut lock(&self.pending_by_proxy));
         let mut by_proxy = Vec::new();
+        let mut listeners = lock(&self.changing_listeners);
+        listeners.retain(|_, (at, _)| now.mono.since(*at) < LISTENERS_KEPT_FOR);
 
         let mut recent = lock(&self.recent);
         let Recent { catalog, window, overloads } = &mut *recent;
@@ -227,6 +251,10 @@ impl ImpactTracker {
         // A server that has just started gets some seconds of the others' past, which would inflate its rates.
         for RemoteRequests { at, rows } in remote.into_iter().filter(|batch| batch.at >= self.started).chain([own]) {
             for row in rows.into_iter().filter(|row| catalog.has(row)) {
+                if let Some(count) = row.changing_listeners {
+                    listeners.insert(row.proxy, (at, count));
+                    continue;
+                }
                 if !row.proxy.is_empty() {
                     by_proxy.push(row);
                     continue;

@@ -5,6 +5,7 @@
 //! `adapters` implements.
 
 pub(crate) mod clock;
+mod evacuations;
 pub(crate) mod lock_task;
 mod model;
 pub(crate) mod outbound;
@@ -12,6 +13,7 @@ pub(crate) mod own_secrets;
 pub(crate) mod server_client;
 mod trusted_time;
 
+pub(crate) use evacuations::{EvacuationWatch, EvacuationsById};
 pub(crate) use model::{ModelWatch, require_leader};
 
 use anyhow::Context;

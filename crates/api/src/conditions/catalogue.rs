@@ -370,6 +370,11 @@ catalogue! {
         .page("TidegateForbiddenPods")
         .per_subject()
         .alarm(),
+    DatabaseAbroad => entry("A database is in use in a forbidden country", "evacuation")
+        .page("TidegateDatabaseAbroad")
+        .alarm(),
+    EvacuationOpen => entry("Data may remain in a forbidden country", "evacuation")
+        .ticket("TidegateEvacuationOpen"),
     PlanRefused => entry("A plan was rejected", "plan-refused")
         .page("TidegatePlanRefused")
         .alarm()

@@ -55,7 +55,10 @@ pub(super) fn add(board: &mut Board, inputs: &Inputs<'_>) {
                 .cause(format!("database {name}: {risk}"))
                 .covers(Kind::DatabaseAtRisk)
                 .about(ReferenceKind::Database, name)
-                .next_step("Repair its standbys.", format!("tidegate explain database {name}"))
+                .next_step(
+                    "Repair or replace the standby that the cause names.",
+                    format!("tidegate explain database {name}"),
+                )
                 .caused_by(lost.clone())
                 .explains(Tag::weakens(ItemKind::Database));
             board.add(symptom);
@@ -102,7 +105,7 @@ fn no_writes(database: &DatabaseState, outage: &str) -> Symptom {
         .impact(format!("Nothing can be written to database {name}."))
         .response(response)
         .next_step(
-            "See the state of each member, and start any that is down.",
+            "See the state of each member. Start any that is down, and replace any that is barred.",
             format!("tidegate explain database {name}"),
         )
         .explains(database.service.map(Tag::FailsEverywhere))

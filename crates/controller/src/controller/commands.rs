@@ -8,7 +8,7 @@ use crate::reconcile::{admission, cell_requests, drains, drills, modes, override
 use crate::state::change::{CommandAction, Requester, StateChange};
 use crate::state::current::ActiveConfig;
 use crate::state::stages::CanaryEvent;
-use tidegate_store::record::EventKind;
+use tidegate_store::record::{AuditRecord, EventKind};
 
 impl Controller {
     /// Queues a request, or rejects it at once.
@@ -82,6 +82,10 @@ impl Controller {
             }
             OperatorCommand::Volumes { workload, command } => {
                 Ok(requests::journal_command(cx, &requester, EventKind::VolumeCommand { workload, command }))
+            }
+            OperatorCommand::Attest { evacuation, statements } => {
+                let record = AuditRecord::EvacuationAttested { evacuation, statements };
+                Ok(requests::journal_command(cx, &requester, EventKind::Audit(record)))
             }
             OperatorCommand::Ramp(ramp) => Ok(overrides::request_ramp(cx, &requester, ramp, now)),
             OperatorCommand::Reload(reload) => {

@@ -3,14 +3,18 @@
 //! A drained group keeps serving, and its clients leave only when they resolve their name again. So after the names
 //! have stopped leading to it, the drain waits for one TTL and for its load to fall.
 //!
-//! The drain is `done` when proxies and DNS servers have acknowledged it, one TTL has passed, and the edge's load is
-//! below 1% of its peak during the drain. If `--grace` ends first, it is also `done`, and says what is left.
+//! The clients have left when proxies and DNS servers have acknowledged the drain, no answer can still be cached, and the
+//! edge's load is below 1% of its peak during the drain.
 
+use crate::observe::entry_votes::NameEntry;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{Bps, DnsNameIx, Drain, EdgeIx, EdgeStatus, Fleet, Millis, NamePlan, Plan, Scope};
+use tidegate_domain::{Bps, DnsNameIx, Drain, EdgeIx, EdgeStatus, Fleet, Millis, Mono, NamePlan, Plan, Scope};
 
 /// A group counts as empty below one part in this many of its earlier load. Some clients never resolve a name again.
 const EMPTY_BELOW_ONE_IN: u64 = 100;
+/// The time that a DNS provider is given to act if `providerDelay` is not set. With their default checks, the large ones
+/// take up to this long.
+const USUAL_PROVIDER_DELAY: Millis = Millis(120_000);
 
 /// The share that a drained client group still has of a DNS name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,10 +43,17 @@ impl GroupLoad {
         Self { milli_rps: self.milli_rps.saturating_add(other.milli_rps), open: self.open.saturating_add(other.open) }
     }
 
-    fn is_negligible_beside(self, earlier: Self) -> bool {
-        let is_small = |now: u64, before: u64| now == 0 || now.saturating_mul(EMPTY_BELOW_ONE_IN) < before;
-        is_small(self.milli_rps, earlier.milli_rps) && is_small(self.open, earlier.open)
+    pub(crate) fn has_few_requests_beside(self, earlier: Self) -> bool {
+        is_negligible(self.milli_rps, earlier.milli_rps)
     }
+
+    pub(crate) fn has_few_streams_beside(self, earlier: Self) -> bool {
+        is_negligible(self.open, earlier.open)
+    }
+}
+
+fn is_negligible(now: u64, before: u64) -> bool {
+    now == 0 || now.saturating_mul(EMPTY_BELOW_ONE_IN) < before
 }
 
 /// The load of a drained client group.
@@ -63,9 +74,9 @@ pub(crate) struct DrainedNames {
     pub(crate) staying: Vec<RemainingShare>,
     /// The names whose shares cannot move until one of their other edges recovers.
     stuck: BTreeSet<DnsNameIx>,
-    /// The edges that clients are to leave, each with the longest TTL and provider delay of the names that led to it.
-    pub(crate) leaving: BTreeMap<EdgeIx, Millis>,
-    /// The longest of those names. The grace period starts after it.
+    /// The edges that clients are to leave, each with the names that led to it.
+    pub(crate) leaving: BTreeMap<EdgeIx, Vec<DnsNameIx>>,
+    /// The longest `providerDelay` of those names. The grace period starts after it.
     pub(crate) provider_delay: Millis,
 }
 
@@ -91,8 +102,7 @@ impl DrainedNames {
                 if planned.share > Bps::ZERO {
                     found.moving.push(remaining);
                 }
-                let ttl = found.leaving.entry(planned.edge).or_default();
-                *ttl = fleet.ingress.names[name.at()].follow_time().max(*ttl);
+                found.leaving.entry(planned.edge).or_default().push(name);
                 let delay = fleet.ingress.names[name.at()].provider_delay.unwrap_or_default();
                 found.provider_delay = found.provider_delay.max(delay);
             }
@@ -125,35 +135,43 @@ impl DrainedNames {
         self.moving.iter().map(describe).collect()
     }
 
-    /// Describes the groups that may still have clients, `spent` after the names stopped leading to them. `loads` omits
-    /// the groups that are dead or belong to another cell, for which only the TTL is awaited.
-    pub(crate) fn client_waits(
+    /// Describes the groups that resolvers may still give out. The plan has not led to them `since` then.
+    pub(crate) fn cached_answers(
         &self,
         fleet: &Fleet,
-        loads: &BTreeMap<EdgeIx, DrainedLoad>,
-        spent: Millis,
+        entries: &BTreeMap<String, NameEntry>,
+        since: Mono,
+        now: Mono,
     ) -> Vec<String> {
-        let mut waits = Vec::new();
-        for (edge, ttl) in &self.leaving {
-            let group = &fleet.ingress.edges[edge.at()].group;
-            if spent < *ttl {
-                let seconds = (ttl.0 - spent.0).div_ceil(1000);
-                waits.push(format!("resolvers may give out group {group} for another {seconds} s"));
-            }
-            let Some(load) = loads.get(edge) else { continue };
-            match load.present {
-                None => waits.push(format!("group {group} sends no load reports and may still have clients")),
-                Some(present) if present.is_negligible_beside(load.peak) => {}
-                Some(present) => waits.push(format!(
-                    "group {group} still has {} of its earlier {} requests per second, and {} open",
-                    present.milli_rps.div_ceil(1000),
-                    load.peak.milli_rps.div_ceil(1000),
-                    present.open
-                )),
+        let mut messages = Vec::new();
+        for (edge, names) in &self.leaving {
+            let group = fleet.ingress.edges[edge.at()].group.as_str();
+            let expiries = names.iter().map(|name| last_answer_expires(fleet, entries, *name, group, since));
+            if let Some(until) = expiries.max().filter(|until| now < *until) {
+                let seconds = until.since(now).0.div_ceil(1000);
+                messages.push(format!("resolvers may give out group {group} for another {seconds} s"));
             }
         }
-        waits
+        messages
     }
+}
+
+/// When no resolver has an answer for `name` that leads to `group`. A DNS provider acknowledges nothing, so it gets its
+/// delay, and more for as long as a prober still gets that answer.
+fn last_answer_expires(
+    fleet: &Fleet,
+    entries: &BTreeMap<String, NameEntry>,
+    name: DnsNameIx,
+    group: &str,
+    withdrawn: Mono,
+) -> Mono {
+    let config = &fleet.ingress.names[name.at()];
+    if fleet.ingress.zone_of(name).is_some() {
+        return withdrawn + config.follow_time();
+    }
+    let expected = withdrawn + config.provider_delay.unwrap_or(USUAL_PROVIDER_DELAY);
+    let seen = entries.get(&config.name).and_then(|entry| entry.given_out.get(group));
+    seen.map_or(expected, |seen| expected.max(*seen)) + config.ttl
 }
 
 /// Whether no edge could take over the name's clients, even if it recovered.

@@ -36,6 +36,8 @@ pub struct NameEntry {
     /// The classes whose backends only one edge reached, each with the time by which that edge would have seen a shared
     /// fault too. If it loses them later, it has a fault of its own.
     pub last_edges: BTreeMap<String, Mono>,
+    /// By client group: when a prober's latest answer for the host last led to it.
+    pub given_out: BTreeMap<String, Mono>,
 }
 
 impl NameEntry {
@@ -182,7 +184,24 @@ impl Ballot<'_> {
             self.add_requests(*edge, &mut entry);
             edges.insert(self.group(*edge).to_owned(), entry);
         }
-        NameEntry { host, dns_servers: self.dns_servers(), edges, shared_faults, last_edges }
+        let given_out = self.given_out(previous, now);
+        NameEntry { host, dns_servers: self.dns_servers(), edges, shared_faults, last_edges, given_out }
+    }
+
+    /// One prober is enough, because a provider may answer each location differently.
+    fn given_out(&self, previous: Option<&NameEntry>, now: Mono) -> BTreeMap<String, Mono> {
+        let is_answer = |host: &String| self.voters.iter().any(|voter| voter.report.given_out.contains(host));
+        let mut all = BTreeMap::new();
+        for edge in self.config().edges() {
+            let group = self.group(edge);
+            let public = self.fleet.ingress.edges[edge.at()].public.as_ref();
+            let is_given_out = public.is_some_and(|public| public.location.hosts().iter().any(is_answer));
+            let earlier = previous.and_then(|entry| entry.given_out.get(group)).copied();
+            if let Some(at) = if is_given_out { Some(now) } else { earlier } {
+                all.insert(group.to_owned(), at);
+            }
+        }
+        all
     }
 
     /// A prober in a server's own region does not pass the firewall at its border. Nothing moves on this verdict, so

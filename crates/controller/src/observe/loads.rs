@@ -5,18 +5,20 @@
 //! were ejected or it is no longer permitted, its open requests become invisible. The drain then waits for the longest
 //! route timeout, or for the grace period if a route has no timeout.
 
-use crate::observe::edge_drains::{DrainedLoad, DrainedNames, GroupLoad, RemainingShare};
+pub(crate) mod progress;
+
+use crate::observe::edge_drains::{DrainedLoad, DrainedNames, GroupLoad};
 use crate::observe::names::NameIndex;
 use crate::protocol::entry::EdgeRates;
 use crate::protocol::input::{ClassLoad, LoadEvent};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tidegate_domain::{
-    Bps, ClassIx, Drain, EdgeIx, Fleet, GroupIx, Millis, Mono, Name, Plan, PodView, RegionIx, Scope, Serving,
-};
+use tidegate_domain::{ClassIx, Drain, EdgeIx, Fleet, GroupIx, Millis, Mono, Name, Plan, PodView, RegionIx, Serving};
 
 /// An edge whose latest report is older counts as silent. Reports are requested every second.
 const FRESH: Millis = Millis(5_000);
+/// A stream that ends this soon after a report was closed by its proxy. Keepalives take longer to fail.
+const CLOSED_WITHIN: Millis = Millis(3_000);
 /// Silent edges are forgotten after this long.
 const EDGE_TTL: Millis = Millis(3_600_000);
 /// An edge that has lost its servers routes by its last weights, so its last reported load counts as in use for this
@@ -237,6 +239,21 @@ impl Loads {
             }
         }
         rates
+    }
+
+    /// Whether a proxy closed its load stream itself, and was not cut off.
+    #[must_use]
+    pub fn has_closed(&self, proxy: &str) -> bool {
+        let Some(edge) = self.edges.get(proxy) else { return false };
+        !edge.open && edge.at.is_some_and(|at| edge.last_seen.since(at) <= CLOSED_WITHIN)
+    }
+
+    /// The classes and regions, by name, with new or open requests in a proxy's latest report, and the time of that.
+    #[must_use]
+    pub fn latest_use(&self, proxy: &str) -> Option<(Mono, Vec<&ClassRegion>)> {
+        let edge = self.edges.get(proxy)?;
+        let used = edge.rows.iter().filter(|(_, row)| row.issued > 0 || row.open > 0);
+        Some((edge.at?, used.map(|(key, _)| key).collect()))
     }
 
     /// Whether any proxy has reported within the last hour.
@@ -507,243 +524,6 @@ impl Row {
     fn rate_of(self, count: u64) -> u64 {
         count.saturating_mul(1_000_000) / self.interval_ms.max(1)
     }
-}
-
-/// Whether a drain's scope contains a region.
-fn inside(fleet: &Fleet, drain: &Drain, region: RegionIx) -> bool {
-    [Scope::Region(region), Scope::Provider(fleet.provider_of(region))].contains(&drain.scope)
-}
-
-/// Whether the plan has no weight in the drain's location, and no DNS name has yet to leave it.
-pub(crate) fn has_no_weight(fleet: &Fleet, plan: &Plan, pods: &PodView, drain: &Drain) -> bool {
-    let splits = plan.splits.iter().filter(|s| drain.moves_class(fleet, pods, s.class));
-    let mut weights = splits.flat_map(|split| &split.weights);
-    let has_weight = weights.any(|weight| reaches(fleet, plan, drain, weight.region));
-    !has_weight && DrainedNames::of(fleet, plan, drain).moving.is_empty()
-}
-
-/// Whether weight on a region sends requests to the drain's target.
-fn reaches(fleet: &Fleet, plan: &Plan, drain: &Drain, region: RegionIx) -> bool {
-    match drain.scope {
-        Scope::Endpoint(e) => fleet.endpoints[e.at()].region == region && !plan.excluded_endpoints.contains(&e),
-        Scope::Provider(_) | Scope::Region(_) => inside(fleet, drain, region),
-        Scope::Edge(_) => false,
-    }
-}
-
-/// Progress of a drained endpoint. Edges no longer report it, so its open requests are given time to finish.
-fn endpoint_progress(fleet: &Fleet, drain: &Drain, spent: Millis) -> DrainProgress {
-    let limit = longest_timeout(fleet, drain).map_or(drain.grace, |longest| longest.min(drain.grace));
-    let (phase, waits) = match limit.0.saturating_sub(spent.0).div_ceil(1000) {
-        0 => (DrainPhase::Done, Vec::new()),
-        left => (DrainPhase::Emptying, vec![format!("requests that were open there have {left} s left to finish")]),
-    };
-    DrainProgress { phase, left: Vec::new(), names_left: Vec::new(), milli_rps: None, open: None, waits }
-}
-
-/// Returns a predicate for the published names that a drain covers.
-fn drained(fleet: &Fleet, pods: &PodView, drain: &Drain) -> impl Fn(&ClassRegion) -> bool + use<> {
-    let regions = (0..fleet.regions.len()).map(RegionIx::from).filter(|r| inside(fleet, drain, *r));
-    let regions: BTreeSet<String> = regions.map(|r| fleet.regions[r.at()].name.to_string()).collect();
-    let moved = (0..fleet.classes.len()).map(ClassIx::from).filter(|class| drain.moves_class(fleet, pods, *class));
-    let classes: BTreeSet<String> = moved.map(|class| fleet.class_name(class)).collect();
-    move |(class, region)| regions.contains(region) && classes.contains(class)
-}
-
-/// The longest route timeout of the drained services. `None` if a route has no timeout.
-fn longest_timeout(fleet: &Fleet, drain: &Drain) -> Option<Millis> {
-    let services = fleet.services.iter().enumerate().filter(|(i, _)| drain.service.is_none_or(|s| s.at() == *i));
-    let routes: Vec<Millis> = services.flat_map(|(_, s)| &s.routes).map(|r| r.timeout).collect();
-    if routes.iter().any(|t| t.0 == 0) { None } else { routes.into_iter().max_by_key(|t| t.0) }
-}
-
-/// Progress of a location that edges no longer route to.
-#[derive(Debug, PartialEq, Eq)]
-struct Emptying {
-    done: bool,
-    /// In-flight requests, including those that were open when last seen and may still be.
-    open: u64,
-    waits: Vec<String>,
-}
-
-/// Evaluates progress from the observed load, waiting at most for the grace period. Edges of `unreachable` servers
-/// cannot be observed.
-fn emptying(
-    observed: &ObservedLoad,
-    unreachable: &[String],
-    since: Mono,
-    now: Mono,
-    grace: Millis,
-    longest: Option<Millis>,
-) -> Emptying {
-    let may_be_open = |at: Mono| longest.is_none_or(|longest| now.since(at).0 < longest.0);
-    let unlisted: Vec<_> = observed.unlisted.iter().filter(|(_, load)| may_be_open(load.at)).collect();
-    let open = unlisted.iter().map(|(_, load)| load.open).fold(observed.open, u64::saturating_add);
-    if observed.reporting == 0 && unlisted.is_empty() && unreachable.is_empty() {
-        let text = "no edge reports its load, so open streams cannot be counted".to_owned();
-        let waits = if observed.silent.is_empty() { Vec::new() } else { vec![text] };
-        return Emptying { done: true, open, waits };
-    }
-    let mut by_edge: BTreeMap<&str, u64> = BTreeMap::new();
-    for (edge, load) in &unlisted {
-        *by_edge.entry(edge.as_str()).or_default() += load.open;
-    }
-    let stopped: Vec<String> = by_edge.iter().map(|(edge, open)| format!("{edge} ({open} open)")).collect();
-    let causes = [
-        ("unreachable servers, whose edges may still have open streams:", unreachable),
-        ("edges that had requests there when they stopped reporting the location:", &stopped),
-        ("edges that send no load reports and may still have open streams:", &observed.silent),
-        ("edges that have not reported since the weight was removed:", &observed.outdated),
-    ];
-    let causes = causes.iter().filter(|(_, names)| !names.is_empty());
-    let mut waits: Vec<String> = causes.map(|(cause, names)| format!("{cause} {}", names.join(", "))).collect();
-    let pending = !waits.is_empty() || observed.milli_rps > 0 || observed.open > 0;
-    let spent = now.since(since);
-    if pending {
-        waits.push(grace_message(spent, grace));
-    }
-    Emptying { done: !pending || spent >= grace, open, waits }
-}
-
-fn grace_message(spent: Millis, grace: Millis) -> String {
-    if spent >= grace {
-        return format!("the {} s grace period has passed; open requests may be cut off", grace.0.div_ceil(1000));
-    }
-    format!("the grace period for open requests ends in {} s", (grace.0 - spent.0).div_ceil(1000))
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DrainPhase {
-    /// The location still has weight, or a share of a DNS name.
-    Stepping,
-    /// The weight is zero, but not all edges and DNS servers have acknowledged that plan.
-    Acking,
-    /// No edge routes there any more. Open requests are finishing.
-    Emptying,
-    /// Nothing is open, or the grace period has passed.
-    Done,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DrainProgress {
-    pub phase: DrainPhase,
-    /// Remaining weight: class, group and share.
-    pub left: Vec<(ClassIx, GroupIx, Bps)>,
-    /// Remaining shares of DNS names. `waits` describes them too.
-    pub names_left: Vec<RemainingShare>,
-    /// New requests per second in thousandths; none where no edge reports.
-    pub milli_rps: Option<u64>,
-    /// In-flight requests; none where no edge reports.
-    pub open: Option<u64>,
-    /// Descriptions of what the drain is waiting for.
-    pub waits: Vec<String>,
-}
-
-/// The edges with an xDS stream to any server.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ConnectedEdges {
-    pub edges: BTreeSet<String>,
-    /// Unreachable servers, whose edges are unknown.
-    pub unreachable_servers: Vec<String>,
-}
-
-pub(crate) fn progress(
-    loads: &Loads,
-    fleet: &Fleet,
-    plan: Option<&Plan>,
-    pods: &PodView,
-    drain: &Drain,
-    connected: &ConnectedEdges,
-    now: Mono,
-) -> DrainProgress {
-    let names = plan.map(|plan| DrainedNames::of(fleet, plan, drain)).unwrap_or_default();
-    let group_loads = loads.drained_loads(fleet, drain, &names, now);
-    let mut progress = match drain.scope {
-        Scope::Edge(edge) => {
-            let load = group_loads.get(&edge).and_then(|load| load.present);
-            let phase = if loads.emptied(drain.id).is_some() { DrainPhase::Done } else { DrainPhase::Acking };
-            DrainProgress {
-                phase,
-                left: Vec::new(),
-                names_left: Vec::new(),
-                milli_rps: load.map(|load| load.milli_rps),
-                open: load.map(|load| load.open),
-                waits: Vec::new(),
-            }
-        }
-        Scope::Provider(_) | Scope::Region(_) | Scope::Endpoint(_) => {
-            backend_progress(loads, fleet, plan, pods, drain, connected, now)
-        }
-    };
-    if !names.moving.is_empty() {
-        progress.phase = DrainPhase::Stepping;
-        progress.waits = names.moving_messages(fleet);
-    } else if let Some(since) = loads.emptied(drain.id) {
-        let spent = now.since(since);
-        let client_waits = names.client_waits(fleet, &group_loads, spent);
-        progress.wait_for_clients(client_waits, spent, Millis(drain.grace.0.saturating_add(names.provider_delay.0)));
-    }
-    progress.waits.extend(names.staying_messages(fleet));
-    DrainProgress { names_left: names.moving, ..progress }
-}
-
-impl DrainProgress {
-    /// Keeps the drain from being done while its groups may have clients, at most until the grace period ends.
-    fn wait_for_clients(&mut self, client_waits: Vec<String>, spent: Millis, grace: Millis) {
-        if client_waits.is_empty() {
-            return;
-        }
-        let grace_line = grace_message(spent, grace);
-        self.waits.retain(|line| *line != grace_line);
-        self.waits.extend(client_waits);
-        self.waits.push(grace_line);
-        if self.phase == DrainPhase::Done && spent < grace {
-            self.phase = DrainPhase::Emptying;
-        }
-    }
-}
-
-/// Progress in moving requests off the drain's endpoints.
-fn backend_progress(
-    loads: &Loads,
-    fleet: &Fleet,
-    plan: Option<&Plan>,
-    pods: &PodView,
-    drain: &Drain,
-    connected: &ConnectedEdges,
-    now: Mono,
-) -> DrainProgress {
-    let mut left = Vec::new();
-    for split in plan.iter().flat_map(|p| &p.splits).filter(|s| drain.moves_class(fleet, pods, s.class)) {
-        let share: u16 = split
-            .weights
-            .iter()
-            .filter(|w| plan.is_some_and(|p| reaches(fleet, p, drain, w.region)))
-            .map(|w| w.share.get())
-            .sum();
-        if share > 0 {
-            left.push((split.class, split.group, Bps::new(share).unwrap_or(Bps::FULL)));
-        }
-    }
-    let emptied = if left.is_empty() { loads.emptied(drain.id) } else { None };
-    if let (Scope::Endpoint(_), Some(since)) = (drain.scope, emptied) {
-        return endpoint_progress(fleet, drain, now.since(since));
-    }
-    let observed = loads.observed_load(&connected.edges, emptied, now, &drained(fleet, pods, drain));
-    let (phase, open, waits) = match emptied {
-        None if left.is_empty() => (DrainPhase::Acking, observed.open, Vec::new()),
-        None => (DrainPhase::Stepping, observed.open, Vec::new()),
-        Some(since) => {
-            let unreachable = &connected.unreachable_servers;
-            let longest = longest_timeout(fleet, drain);
-            let Emptying { done, open, waits } = emptying(&observed, unreachable, since, now, drain.grace, longest);
-            (if done { DrainPhase::Done } else { DrainPhase::Emptying }, open, waits)
-        }
-    };
-    // There is data if some edge reports the location, or did so until it stopped listing it.
-    let reported = observed.reporting > 0 || !observed.unlisted.is_empty();
-    let milli_rps = reported.then_some(observed.milli_rps);
-    DrainProgress { phase, left, names_left: Vec::new(), milli_rps, open: reported.then_some(open), waits }
 }
 
 #[cfg(test)]

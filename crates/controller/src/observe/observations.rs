@@ -245,7 +245,7 @@ impl Observers {
         }
         self.drains_checked_at = now.mono;
         let drains: Vec<(u64, bool)> =
-            intents.drains.iter().map(|d| (d.id, loads::has_no_weight(fleet, plan, pods, d))).collect();
+            intents.drains.iter().map(|d| (d.id, loads::progress::has_no_weight(fleet, plan, pods, d))).collect();
         if !self.loads.is_up_to_date(&drains, acked, now.mono) {
             Arc::make_mut(&mut self.loads).note_drains(&drains, acked, now.mono);
         }

@@ -2,7 +2,7 @@
 //!
 //! A resolver keeps an answer for its TTL, so a narrowing is in force only one TTL after the DNS servers have it.
 
-use tidegate_domain::{DnsNameIx, Fleet, Millis, Mono};
+use tidegate_domain::{Fleet, Millis, Mono};
 
 #[derive(Debug, Default)]
 pub(crate) struct ResolverCaches {
@@ -17,7 +17,7 @@ impl ResolverCaches {
     /// so it assumes that every name has lost one.
     pub(crate) fn switch_fleet(&mut self, old: Option<&Fleet>, new: &Fleet) {
         let names = old.unwrap_or(new).ingress.names.iter().enumerate();
-        let narrowed = names.filter(|(name, _)| old.is_none_or(|old| loses_an_edge(old, (*name).into(), new)));
+        let narrowed = names.filter(|(name, _)| old.is_none_or(|old| old.loses_an_edge((*name).into(), new)));
         let Some(ttl) = narrowed.map(|(_, name)| name.ttl).max() else { return };
         self.ttl = self.ttl.max(Some(ttl));
         self.acknowledged = None;
@@ -37,19 +37,6 @@ impl ResolverCaches {
     pub(crate) fn may_hold_withdrawn_answers(&self) -> bool {
         self.ttl.is_some()
     }
-}
-
-/// Whether `name` may lead to some edge in `old` to which it may not lead in `new`.
-fn loses_an_edge(old: &Fleet, name: DnsNameIx, new: &Fleet) -> bool {
-    let before = &old.ingress.names[name.at()];
-    let Some(new_name) = new.ingress.name(&before.name) else { return true };
-    let is_kept = |group: &str| {
-        let Some(edge) = new.ingress.edge(group) else { return false };
-        let is_listed = new.ingress.names[new_name.at()].edges().any(|listed| listed == edge);
-        is_listed && new.is_eligible(new_name, edge)
-    };
-    let mut eligible = before.edges().filter(|edge| old.is_eligible(name, *edge));
-    eligible.any(|edge| !is_kept(old.ingress.edges[edge.at()].group.as_str()))
 }
 
 #[cfg(test)]

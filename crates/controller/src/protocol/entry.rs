@@ -17,6 +17,8 @@ pub struct NameReport {
     pub dns_servers: BTreeMap<String, EntryFinding>,
     /// By an edge's address or host name.
     pub targets: BTreeMap<String, TargetReport>,
+    /// The addresses and host names of edges to which the host resolved last.
+    pub given_out: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -254,6 +254,8 @@ pub enum OperatorCommand {
     },
     /// Move a workload's volumes. It is handled like [`Self::Database`].
     Volumes { workload: String, command: String },
+    /// Attest items of an evacuation. It is handled like [`Self::Database`].
+    Attest { evacuation: String, statements: Vec<String> },
     /// Issue a join token for a new prober. The controller validates and records it, and the I/O task creates it.
     Invite {
         /// The vantage that the prober joins as.
@@ -327,6 +329,8 @@ pub struct DrainCommand {
     pub grace: Millis,
     /// See [`tidegate_domain::Drain::break_glass`].
     pub break_glass: bool,
+    /// Leave the primaries where they are. Only a drain of a provider or region for all services would move them.
+    pub keep_databases: bool,
     /// The caller's role is limited to services, so the drain must leave the other services alone.
     pub limited: bool,
     pub dry_run: bool,
@@ -379,7 +383,11 @@ pub struct ReloadCommand {
     /// Removals that the comparison found too large. They are refused unless `yes_remove` is set.
     pub removals: Vec<String>,
     pub yes_remove: bool,
-    /// Apply even if some failure has no authorised plan.
+    /// The databases whose writes the change would stop, each with the reason. They need `accept_gap`.
+    pub stopped_writes: Vec<String>,
+    /// What would have to leave a country. A refusal that a flag overrides lists it too.
+    pub evacuated: Vec<String>,
+    /// Apply even if some failure has no authorised plan, or writes would stop.
     pub accept_gap: bool,
     /// Human-readable list of changes.
     pub changes: Vec<String>,
@@ -432,6 +440,7 @@ impl OperatorCommand {
                 format!("{what} of automation for {kinds}")
             }
             Self::Database { command, .. } | Self::Volumes { command, .. } => command.clone(),
+            Self::Attest { evacuation, .. } => format!("an attestation for the evacuation {evacuation}"),
             Self::Invite { vantage, .. } => format!("a join token for vantage {vantage}"),
             Self::ProviderApi { provider, impaired, .. } => {
                 let state = match impaired {

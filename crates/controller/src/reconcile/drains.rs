@@ -1,8 +1,8 @@
 //! The `drain` and `restore` commands. Each operator's drain is separate, and holds until it ends.
 //!
 //! A reason has at most 1,024 bytes. A drain lowers the weights (`stepping` in JSON), waits for proxies to acknowledge
-//! them (`acking`), and waits for open requests to end (`emptying`). A proxy that sends no load reports makes it take
-//! the whole `--grace`. `--wait` exits with 5 after `--timeout`, leaving the drain active, and with 1 if the drain is
+//! them (`acking`), and waits for everything else in its evacuation to leave (`emptying`). A proxy that sends no load
+//! reports makes it take the whole `--grace`. `--wait` exits with 5 after `--timeout`, leaving the drain active, and with 1 if the drain is
 //! restored or expires first.
 //!
 //! A drain of a dead location is never refused. A location is dead if none of its endpoints is known to be alive and a
@@ -44,7 +44,15 @@ pub(crate) fn request_drain(
     let by = caller(requester);
     let existing = active.iter().find(|d| !d.drill && (d.scope, d.service, &d.by) == (scope, service, &by));
     let break_glass = command.break_glass || existing.is_some_and(|d| d.break_glass);
-    let is_same = |d: &&Drain| (d.until, d.grace, d.break_glass) == (until, command.grace, break_glass);
+    // A drain that is repeated to change its expiry must not begin to move databases.
+    let may_move_databases = existing.map_or(takes_whole_location(scope, service), |d| d.moves_databases);
+    let moves_databases = may_move_databases && !command.keep_databases;
+    let is_same = |d: &&Drain| {
+        d.until == until
+            && d.grace == command.grace
+            && d.break_glass == break_glass
+            && d.moves_databases == moves_databases
+    };
     if let Some(same) = existing.filter(is_same) {
         let message = format!("already active: {}", describe(fleet, same, now.wall));
         return Ok(CommandAction::Reply(CommandReply { id: same.id, ..CommandReply::unchanged(vec![message]) }));
@@ -63,8 +71,19 @@ pub(crate) fn request_drain(
     let id = existing.map_or(next_id(cx, fleet), |drain| drain.id);
     let at = existing.map_or(now.wall, |drain| drain.at);
     let reason = clip(&requester.reason, REASON_MAX);
-    let mut drain =
-        Drain { id, scope, service, until, grace: command.grace, break_glass, drill: false, reason, by, at };
+    let mut drain = Drain {
+        id,
+        scope,
+        service,
+        until,
+        grace: command.grace,
+        break_glass,
+        drill: false,
+        moves_databases,
+        reason,
+        by,
+        at,
+    };
     let (mut messages, plans) = match existing {
         // A new expiry moves no traffic, so no rule may refuse it.
         Some(existing) if existing.break_glass == break_glass => (Vec::new(), None),
@@ -94,6 +113,13 @@ pub(crate) fn request_drain(
     intents.drains.sort_by_key(|d| d.id);
     let answer = CommandReply { id, messages, plans, changed: true };
     Ok(CommandAction::set_intents(intents, vec![requester.event(kind)], answer))
+}
+
+/// Whether a drain takes a provider or region away from all services. Only then can it move a database, which any
+/// service may use.
+#[must_use]
+pub fn takes_whole_location(scope: Scope, service: Option<ServiceIx>) -> bool {
+    service.is_none() && matches!(scope, Scope::Provider(_) | Scope::Region(_))
 }
 
 /// The entries that the cells share, ended ones included. A fleet without cells has none.

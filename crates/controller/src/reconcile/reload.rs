@@ -67,10 +67,8 @@ pub(crate) fn request_reload(
 ) -> Result<CommandAction, Denial> {
     let mask = evaluate_policy(&command.candidate)?;
     check_comparison(&command, live)?;
-    let ReloadCommand {
-        candidate, yes_remove, accept_gap, accept_refusals, changes, mode, dry_run, unattended, ..
-    } = command;
-    let Candidate { fleet: whole, bundle, sources } = candidate;
+    let ReloadCommand { yes_remove, accept_gap, accept_refusals, dry_run, unattended, .. } = command;
+    let whole = Arc::clone(&command.candidate.fleet);
     let fleet = own_part(&whole, &mask, cx.current.cell.as_deref());
     if fleet.has_same_configuration(&live.fleet) && mask == live.mask {
         // Released CLIs choose the exit code of a dry run by the words "hold already".
@@ -83,7 +81,7 @@ pub(crate) fn request_reload(
         cell_requests::check_configuration(cx, &live.whole, &whole, dry_run)?;
     }
     let mut changed = config_diff::between(&live.fleet, &fleet);
-    let edge = canary_edge(cx, rollouts, &live.fleet, &fleet, &changed, &mode, now)?;
+    let edge = canary_edge(cx, rollouts, &live.fleet, &fleet, &changed, &command.mode, now)?;
     let other_sidecars = config_diff::sidecars(&live.fleet, &fleet)
         .into_iter()
         .filter(|(name, changed)| *changed && *name != edge.profile);
@@ -95,19 +93,15 @@ pub(crate) fn request_reload(
     if unattended {
         check_unattended(live, &widens, &stranded, &gaps)?;
     }
-    if !gaps.is_empty() && !accept_gap {
-        let why = format!("revision {} has no authorised plan for {} possible outages", fleet.revision, gaps.len());
-        let remedy = "add capacity or a permitted region for these classes, or accept the gap with --accept-gap";
-        let details = stranded.into_iter().chain(gaps.into_iter().map(|gap| gap.message)).collect();
-        return Err(Denial { details, ..Denial::new(DenialKind::Gap, why, remedy) });
-    }
+    check_flags(&command, &stranded, &gaps)?;
+    let Candidate { bundle, sources, .. } = command.candidate;
     let needing_approval =
         approval::changes_needing_approval((&live.whole, &live.mask), (&whole, &mask), &command.widenings);
     // A dry run applies nothing. The I/O task uses one to validate a change before it asks for a second admin.
     let approval =
         if dry_run { None } else { approval::check(&live.whole, rollouts, needing_approval, command.approval)? };
     let new_policy = Vec::from_iter(policy_change(&live.mask, &mask));
-    let changes = [widens.clone(), new_policy, changes].concat();
+    let changes = [widens.clone(), new_policy, command.changes].concat();
     let row = new_rollout(cx, live, &fleet.revision, &sources, requester, &changes, now)?;
     let row = Rollout { edge: edge.name, group: edge.group, ..row };
     let widenings = [command.widenings, lifted].concat();
@@ -153,6 +147,42 @@ pub(crate) fn request_reload(
     } else {
         Ok(CommandAction::Persist(Box::new(change), answer))
     }
+}
+
+/// Refuses a change that lacks `--yes-remove` or `--accept-gap`, with the reasons for both at once.
+fn check_flags(command: &ReloadCommand, stranded: &[String], gaps: &[DeclaredGap]) -> Result<(), Denial> {
+    let mut reasons = Vec::new();
+    let mut details = Vec::new();
+    let lacks_yes_remove = !command.removals.is_empty() && !command.yes_remove;
+    if lacks_yes_remove {
+        reasons.push("the new configuration removes too much".to_owned());
+        details.extend_from_slice(&command.removals);
+    }
+    if !gaps.is_empty() && !command.accept_gap {
+        let revision = command.candidate.fleet.revision;
+        reasons.push(format!("revision {revision} has no authorised plan for {} possible outages", gaps.len()));
+        details.extend_from_slice(stranded);
+        details.extend(gaps.iter().map(|gap| gap.message.clone()));
+    }
+    if !command.stopped_writes.is_empty() && !command.accept_gap {
+        reasons.push("a database would stop taking writes".to_owned());
+        details.extend_from_slice(&command.stopped_writes);
+    }
+    let lacks_accept_gap = !command.accept_gap && (!gaps.is_empty() || !command.stopped_writes.is_empty());
+    let (kind, remedy) = match (lacks_yes_remove, lacks_accept_gap) {
+        (false, false) => return Ok(()),
+        (true, false) => (DenialKind::Removes, "if this is intended, pass --yes-remove"),
+        (true, true) => (DenialKind::Removes, "if all of this is intended, pass --yes-remove and --accept-gap"),
+        (false, true) if gaps.is_empty() => {
+            (DenialKind::Gap, "add members in permitted countries first, or accept the gap with --accept-gap")
+        }
+        (false, true) => (
+            DenialKind::Gap,
+            "add capacity or a permitted region for these classes, or accept the gap with --accept-gap",
+        ),
+    };
+    details.extend_from_slice(&command.evacuated);
+    Err(Denial { details, ..Denial::new(kind, reasons.join(", and "), remedy) })
 }
 
 /// Refuses a change that needs an admin's review. A gap that the active configuration has was accepted before.
@@ -208,7 +238,7 @@ pub(super) fn committed_elsewhere(
     })
 }
 
-/// Rejects a reload that was compared with an outdated revision, or whose removals are not confirmed.
+/// Rejects a reload that was compared with an outdated revision or policy.
 fn check_comparison(command: &ReloadCommand, live: &ActiveConfig) -> Result<(), Denial> {
     let from = command.from;
     let active = live.fleet.revision;
@@ -219,11 +249,6 @@ fn check_comparison(command: &ReloadCommand, live: &ActiveConfig) -> Result<(), 
     if command.from_policy.is_some_and(|policy| policy != live.mask.bundle) {
         let why = "another policy was applied meanwhile";
         return Err(Denial::new(DenialKind::Raced, why, "check the current configuration, then try again"));
-    }
-    if !command.removals.is_empty() && !command.yes_remove {
-        let why = "the new configuration removes too much";
-        let denial = Denial::new(DenialKind::Removes, why, "if this is intended, pass --yes-remove");
-        return Err(Denial { details: command.removals.clone(), ..denial });
     }
     Ok(())
 }

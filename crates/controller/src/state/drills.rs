@@ -1,7 +1,7 @@
 //! Predicts a drill and observes its progress. Works on the read snapshot, not in the control loop.
 
 use crate::observe::arrivals::{Occupancy, occupancy};
-use crate::observe::loads::{ConnectedEdges, DrainPhase};
+use crate::observe::loads::progress::{ConnectedEdges, DrainPhase};
 use crate::protocol::effect::{Denial, DenialKind};
 use crate::protocol::input::{DrillCommand, Now};
 use crate::state::intents;
@@ -13,8 +13,8 @@ use tidegate_domain::{
 };
 use tidegate_planner::DrainPreview;
 
-/// Grace period for open streams. Only `tidegate drains` shows it, because a drill closes nothing.
-const GRACE: Millis = Millis(300_000);
+/// A drill closes nothing, so it waits for no open stream.
+const GRACE: Millis = Millis(0);
 
 /// The predicted course of a drill.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +41,7 @@ pub(crate) fn new_drill(fleet: &Fleet, command: &DrillCommand, wall: Wall) -> Re
         grace: GRACE,
         break_glass: false,
         drill: true,
+        moves_databases: false,
         reason: String::new(),
         by: Principal::default(),
         at: wall,

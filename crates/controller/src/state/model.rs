@@ -6,7 +6,8 @@ use crate::observe::edge_rates::RateHistory;
 use crate::observe::entry_votes::NameEntry;
 use crate::observe::errors::{RequestCounts, RequestTotals};
 use crate::observe::failing_sites::FailingSite;
-use crate::observe::loads::{self, ConnectedEdges, DrainProgress, Loads};
+use crate::observe::loads::Loads;
+use crate::observe::loads::progress::{ConnectedEdges, DrainPhase, DrainProgress, DrainView, RemainderState, Traffic};
 use crate::observe::reports::DiscardReason;
 use crate::protocol::input::StoreState;
 use crate::state::decisions::LastDecision;
@@ -200,11 +201,19 @@ impl Model {
         self.rollout.as_ref().is_some_and(|r| r.stage.is_canary() && r.edge == edge)
     }
 
-    /// Returns the progress of an active drain.
+    /// Returns the progress of an active drain's traffic.
     #[must_use]
     pub fn drain_progress(&self, drain: &Drain, connected: &ConnectedEdges, now: Mono) -> DrainProgress {
-        let mut progress =
-            loads::progress(&self.loads, &self.fleet, self.plan.as_deref(), &self.pods, drain, connected, now);
+        let view = DrainView {
+            loads: &self.loads,
+            fleet: &self.fleet,
+            plan: self.plan.as_deref(),
+            pods: &self.pods,
+            entries: &self.entries,
+            connected,
+            now,
+        };
+        let mut progress = view.progress(drain);
         progress.waits.extend(self.drain_waits(&progress.left));
         let is_leaving = |name: DnsNameIx| progress.names_left.iter().any(|left| left.name == name);
         let name_waits = self.name_waits(is_leaving);
@@ -214,9 +223,8 @@ impl Model {
             let Some(name) = self.fleet.ingress.name(&missing.name) else { continue };
             let is_moved =
                 self.fleet.ingress.names[name.at()].edges().any(|edge| drain.covers_edge(&self.fleet, name, edge));
-            if is_moved && progress.phase == loads::DrainPhase::Done && !drain.break_glass {
-                progress.phase = loads::DrainPhase::Emptying;
-                progress.waits.push(missing.to_string());
+            if is_moved && progress.phase == DrainPhase::Done && !drain.break_glass {
+                progress.add(Traffic::Clients, RemainderState::Moving, missing.to_string());
             }
         }
         progress

@@ -177,6 +177,7 @@ fn bounded(mut event: Event) -> Event {
         EventKind::Audit(AuditRecord::BackupTaken { server, .. }) => vec![server],
         EventKind::Audit(AuditRecord::RunGranted(grant)) => vec![&mut grant.run, &mut grant.why],
         EventKind::Audit(AuditRecord::RunAttested { run, reason, .. }) => vec![run, reason],
+        EventKind::Audit(AuditRecord::EvacuationAttested { statements, .. }) => statements.iter_mut().collect(),
         // The server bounds its texts and lists.
         EventKind::Audit(AuditRecord::Incident(_)) => Vec::new(),
         // The server bounds the first of these when it builds it.
@@ -279,6 +280,7 @@ fn describe(kind: &EventKind, subject: &str) -> (&'static str, String, Option<St
         EventKind::Audit(AuditRecord::TokenServerForgotten { server, .. }) => ("token", server.clone(), by),
         EventKind::Audit(AuditRecord::RunGranted(grant)) => ("run", grant.placement.clone(), None),
         EventKind::Audit(AuditRecord::RunAttested { placement, .. }) => ("run", placement.clone(), by),
+        EventKind::Audit(AuditRecord::EvacuationAttested { evacuation, .. }) => ("residency", evacuation.clone(), by),
         EventKind::Audit(AuditRecord::BackupTaken { server, .. }) => ("backup", server.clone(), by),
     }
 }

@@ -63,8 +63,12 @@ pub const CURRENT_LAYOUT: u32 = 2;
 pub const RESTORING: &str = "tidegate/v1/restoring";
 /// Present from a restore until its configuration has been compared with a server's files.
 pub const UNCOMPARED_RESTORE: &str = "tidegate/v1/uncompared-restore";
-/// The narrowings that some proxies have not confirmed, as JSON.
+/// The known proxies, each with the narrowings and drains that it has not confirmed, as JSON.
 pub const UNCONFIRMED_NARROWINGS: &str = "tidegate/v1/unconfirmed-narrowings";
+/// Prefix of the evacuations, one row of JSON each. Written outside the journal.
+pub const EVACUATION: &str = "tidegate/v1/evacuation/";
+/// Prefix of everything that was seen to hold a class's data and is not known to be gone, one row of JSON each.
+pub const HOLDER: &str = "tidegate/v1/holder/";
 /// Prefix of each server's start counter, eight bytes big-endian.
 pub const START: &str = "tidegate/v1/start/";
 /// Prefix of journal entries.

@@ -4,8 +4,8 @@
 //! measures every wait itself.
 
 use crate::core::{
-    AgentStatus, FailoverFacts, FailoverLimits, FailoverQuery, FailoverStep, LeaseTimes, Liveness, MemberFacts,
-    OperatorRequest, PostgresState, ProxyConfirmations, RecordSummary, StageTimer, verdict,
+    AgentStatus, Evictions, FailoverFacts, FailoverLimits, FailoverQuery, FailoverStep, LeaseTimes, Liveness,
+    MemberFacts, OperatorRequest, PostgresState, ProxyConfirmations, RecordSummary, StageTimer, verdict,
 };
 use std::collections::BTreeMap;
 use tidegate_domain::{
@@ -14,6 +14,8 @@ use tidegate_domain::{
 
 /// After this long without reading the record, the coordinator may have missed renewals and restarts its wait.
 const READ_GAP_MAX: Millis = Millis(1000);
+/// The time that a primary has to stop counting an evicted member. It takes about three renewals.
+const UNCOUNT_TIME: Millis = Millis(5_000);
 
 /// The facts about a member that do not come from its agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +46,8 @@ pub struct CoordinatorInput {
     pub switchover_only: MemberSet,
     /// Those of them whose country only waits for an admin's confirmation after a restore.
     pub withheld: MemberSet,
+    /// PostgreSQL: the present and former members that are known to be in a forbidden country, and must leave.
+    pub evicted: MemberSet,
 }
 
 impl CoordinatorInput {
@@ -109,6 +113,8 @@ pub struct Coordinator {
     last_primary: Option<MemberId>,
     /// See [`FailoverFacts::draining_at`].
     draining_at: Option<Mono>,
+    /// Since when the record has asked the primary to stop counting each member.
+    leaving_since: BTreeMap<MemberId, Mono>,
 }
 
 impl Coordinator {
@@ -127,6 +133,7 @@ impl Coordinator {
             latest_alive: None,
             last_primary: None,
             draining_at: None,
+            leaving_since: BTreeMap::new(),
         }
     }
 
@@ -138,6 +145,11 @@ impl Coordinator {
             self.reading_since = now;
         }
         self.read = now;
+        let leaving = record.membership.leaving;
+        self.leaving_since.retain(|member, _| leaving.contains(*member));
+        for member in leaving.iter() {
+            self.leaving_since.entry(member).or_insert(now);
+        }
         let primary = record.primary;
         self.last_primary = primary.or(self.last_primary);
         let sample = record.sample;
@@ -249,8 +261,12 @@ impl Coordinator {
     ) -> T {
         let last_primary = record.primary.or(self.last_primary);
         let is_withheld_standby = |id| input.withheld.contains(id) && last_primary != Some(id);
+        // If no other member can take over, a barred primary must be able to resume: only it can send the missing WAL,
+        // and its gate stays closed.
+        let is_barred_primary = |id| record.primary == Some(id) && record.membership.barred.contains(id);
         let member_facts = |info: &MemberInfo| MemberFacts {
-            permitted: input.permits_as_primary(record, info) && !is_withheld_standby(info.id),
+            permitted: is_barred_primary(info.id)
+                || (input.permits_as_primary(record, info) && !is_withheld_standby(info.id)),
             ..self.facts(record, *info, now)
         };
         let mut members: Vec<MemberFacts> = input.members.iter().map(member_facts).collect();
@@ -259,7 +275,7 @@ impl Coordinator {
             members.sort_by_key(|member| last_primary != Some(member.id));
         }
         let alive = self.alive();
-        let CoordinatorInput { members: _, load, proxies, paused, switchover_only: _, withheld: _ } = input;
+        let CoordinatorInput { members: _, load, proxies, paused, switchover_only: _, withheld: _, evicted: _ } = input;
         // Without configured proxies, there is nothing to wait for.
         let proxies = if proxies.all == 0 { ProxyConfirmations { stamp: record.stamp, ..*proxies } } else { *proxies };
         // Break-glass and destroyed members come with an operator request, and apply only to that request.
@@ -273,9 +289,20 @@ impl Coordinator {
             paused: *paused,
             draining_at: self.draining_at,
             last_primary,
+            evictions: self.evictions(record, input, now),
         };
         let timer = self.timer.unwrap_or_else(|| StageTimer::begin(record, store, now));
         run(FailoverQuery::new(record, timer, &facts, &self.times, &self.limits, now))
+    }
+
+    /// A barred member stays evicted until it is known to be permitted. A new leader or another cell may not know yet
+    /// why it was barred.
+    fn evictions(&self, record: &DatabaseRecord, input: &CoordinatorInput, now: Mono) -> Evictions {
+        let permitted: MemberSet = input.members.iter().filter(|info| info.permitted).map(|info| info.id).collect();
+        let cleared = permitted.difference(input.withheld);
+        let members = input.evicted.union(record.membership.barred).difference(cleared);
+        let is_overdue = |id: &MemberId| self.leaving_since.get(id).is_some_and(|at| now.since(*at) >= UNCOUNT_TIME);
+        Evictions { members, overdue: members.iter().filter(is_overdue).collect() }
     }
 
     fn last_running(&self, member: MemberId) -> Option<Mono> {
@@ -316,7 +343,7 @@ mod tests {
             phase: FailoverPhase::Fencing,
             primary: Some(MemberId(0)),
             tried: MemberSet::NONE,
-            membership: DatabaseMembership { members, acknowledged: members, leaving: MemberSet::NONE },
+            membership: DatabaseMembership { members, acknowledged: members, ..DatabaseMembership::default() },
             sample: Some(PrimarySample { position: WalPosition::default(), system_id: 7, taken_at: Wall(0) }),
             sync: SyncMode { quorum: 1, standbys: MemberSet::only(B) },
             fenced_by: FencedBy::Lease,
@@ -397,6 +424,26 @@ mod tests {
         assert!(!is_rejected(&fencing(), &input.for_request(OperatorRequest::Switchover(only_b))));
         assert!(!is_rejected(&DatabaseRecord { switchover_target: Some(B), ..fencing() }, &input));
         assert!(input.permits_as_primary(&DatabaseRecord { primary: Some(B), ..fencing() }, &info));
+    }
+
+    #[test]
+    fn barred_member_stays_evicted_until_it_is_known_to_be_permitted() {
+        let only_b = MemberSet::only(B);
+        let mut record = fencing();
+        record.membership.barred = only_b;
+        record.membership.leaving = only_b;
+        let mut coordinator = new_coordinator();
+        coordinator.read(&record, STORE, Mono(0));
+        let evictions = |permitted: bool, withheld: MemberSet, ms: u64| {
+            let jurisdiction = Jurisdiction::new("DE").expect("a country");
+            let health = Health::Healthy;
+            let info = MemberInfo { id: B, jurisdiction, permitted, promotable: true, health, capacity: None };
+            let input = CoordinatorInput { members: vec![info], withheld, ..CoordinatorInput::default() };
+            coordinator.evictions(&record, &input, at_ms(ms))
+        };
+        assert_eq!(evictions(false, MemberSet::NONE, 0), Evictions { members: only_b, overdue: MemberSet::NONE });
+        assert_eq!(evictions(true, only_b, 5_000), Evictions { members: only_b, overdue: only_b });
+        assert_eq!(evictions(true, MemberSet::NONE, 5_000), Evictions::default());
     }
 
     #[test]

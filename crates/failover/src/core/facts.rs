@@ -1,5 +1,6 @@
 //! The inputs to one step of the failover coordinator.
 
+use super::evict::Evictions;
 use super::table::FailoverStage;
 use tidegate_domain::{
     DatabaseRecord, EpochStamp, Health, Incarnation, Jurisdiction, LossBound, Lsn, MemberId, MilliRps, Millis, Mono,
@@ -163,6 +164,7 @@ pub struct FailoverFacts<'a> {
     pub draining_at: Option<Mono>,
     /// The last primary that a record named. After a restore of the store, the record names none.
     pub last_primary: Option<MemberId>,
+    pub evictions: Evictions,
 }
 impl FailoverFacts<'_> {
     #[must_use]

@@ -49,6 +49,8 @@
 //! 28. The primary records the last position that a disconnected standby acknowledged. No commit counts that standby
 //!     from before this is recorded until a renewal has withdrawn it.
 //! 29. An agent stores the primary's sign of life on disk before it confirms. Each step of a failover records the latest.
+//! 30. A barred member serves no client and receives no WAL. To the other rules that is a network fault, so a member
+//!     may be barred at any time. [`Evictions`] says when.
 //!
 //! The record holds the epoch, the lease's holder, the counted standbys and their quorum, the primary's position and
 //! last sign of life, what a departed standby acknowledged, the requested target and any break-glass. A store restore
@@ -57,6 +59,7 @@
 pub mod agent;
 pub mod coordinator;
 mod elect;
+mod evict;
 mod facts;
 mod fence;
 pub mod group;
@@ -67,6 +70,7 @@ mod times;
 mod verdict;
 
 pub use elect::{behind_by, may_have_lost_wal};
+pub use evict::Evictions;
 pub use facts::{
     AgentStatus, BreakGlass, FailoverFacts, MemberFacts, PostgresState, ProxyConfirmations, ReplicaStatus, StageTimer,
 };
@@ -143,6 +147,8 @@ enum FailoverEvent {
     PrimaryLost,
     Overdue,
     Requested(Option<MemberId>),
+    /// Residency forbids the primary, and this member can take over.
+    Evicted(MemberId),
     /// An operator chose the successor of a primary that is down.
     Appointed(MemberId),
     Chosen(PromotionDecision),
@@ -278,6 +284,9 @@ fn after_restore(query: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
 
 /// Fences a primary that is down, if some member could succeed it. Otherwise handles routes and membership.
 fn serving(query: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
+    if let Some(event) = evict::move_primary(query) {
+        return Ok(event);
+    }
     let primary = query.record.primary.and_then(|p| query.facts.member(p));
     if primary.is_some_and(|p| p.health == Health::Down) {
         // Without a successor, fencing would only stop a primary that may still be serving.
@@ -314,8 +323,10 @@ fn membership(query: &FailoverQuery) -> DatabaseMembership {
     let primary = query.record.primary.map_or(MemberSet::NONE, MemberSet::only);
     // A member stays in `leaving` while its agent is silent. Otherwise the primary would acknowledge it again, because
     // its PostgreSQL may still be streaming.
-    let members = configured.union(old.acknowledged);
-    DatabaseMembership { members, leaving: members.difference(staying).difference(primary), ..old }
+    let wanted = configured.difference(query.facts.evictions.members);
+    let members = wanted.union(old.acknowledged);
+    let leaving = members.difference(staying).difference(primary);
+    DatabaseMembership { members, leaving, barred: evict::barred(query, wanted), ..old }
 }
 
 /// Whether its agent responds and its PostgreSQL is running. A coordinator that has just taken over has observed no
@@ -326,6 +337,7 @@ fn is_present(query: &FailoverQuery, member: &MemberFacts) -> bool {
     member.promotable
         && member.silent < query.limits.silence
         && !member.destroyed
+        && !query.facts.evictions.members.contains(member.id)
         && (runs || !query.record.membership.leaving.contains(member.id))
 }
 
@@ -343,6 +355,11 @@ fn apply(query: &FailoverQuery, event: FailoverEvent) -> DatabaseRecord {
         }
         FailoverEvent::Requested(target) => {
             next = DatabaseRecord { switchover_target: target, ..apply(query, FailoverEvent::PrimaryLost) }
+        }
+        FailoverEvent::Evicted(target) => {
+            next = apply(query, FailoverEvent::Requested(Some(target)));
+            // The new primary must send them nothing, not even until the coordinator's next step.
+            next.membership.barred = old.membership.barred.union(query.facts.evictions.members);
         }
         FailoverEvent::Appointed(target) => {
             next = apply(query, FailoverEvent::Requested(Some(target)));
@@ -378,8 +395,12 @@ fn apply(query: &FailoverQuery, event: FailoverEvent) -> DatabaseRecord {
             next.sync = SyncMode { quorum, standbys: all };
             let destroyed: MemberSet = query.facts.members.iter().filter(|m| m.destroyed).map(|m| m.id).collect();
             let surviving = all.difference(destroyed);
-            next.membership =
-                DatabaseMembership { members: surviving, acknowledged: surviving, leaving: MemberSet::NONE };
+            next.membership = DatabaseMembership {
+                members: surviving,
+                acknowledged: surviving,
+                leaving: MemberSet::NONE,
+                ..old.membership
+            };
         }
     }
     if !next.is_serving() {
@@ -417,7 +438,7 @@ impl FailoverEvent {
         match self {
             Self::MembershipChanged(_) => FailoverTrigger::MembershipChanged,
             Self::PrimaryLost => FailoverTrigger::PrimaryLost,
-            Self::Requested(_) | Self::Appointed(_) => FailoverTrigger::Requested,
+            Self::Requested(_) | Self::Evicted(_) | Self::Appointed(_) => FailoverTrigger::Requested,
             Self::Overdue => FailoverTrigger::Overdue,
             Self::Chosen(_) => FailoverTrigger::Chosen,
             Self::Blocked(_) => FailoverTrigger::Blocked,

@@ -81,7 +81,7 @@ impl FailoverQuery<'_> {
     }
 
     /// A primary is Degraded while it is given time to restart. An operator need not wait for that.
-    fn is_primary_down(&self) -> bool {
+    pub(super) fn is_primary_down(&self) -> bool {
         let primary = self.record.primary.and_then(|id| self.facts.member(id));
         primary.is_some_and(|primary| matches!(primary.health, Health::Down | Health::Degraded))
     }
@@ -101,12 +101,16 @@ impl FailoverQuery<'_> {
         if self.record.primary.is_some_and(|primary| to.contains(primary)) {
             return Err(RequestDeclinedError::AlreadyPrimary);
         }
-        let mut target = self.switchover_target(to)?;
-        if let Some(backlog) = self.backlog(target) {
-            let ready = to.iter().filter(|id| self.backlog(*id).is_none()).collect();
-            target = self.switchover_target(ready).map_err(|_| RequestDeclinedError::Backlog(target, backlog))?;
-        }
+        let target = self.ready_target(to)?;
         Ok(self.transition(FailoverEvent::Requested(Some(target))))
+    }
+
+    /// The first of these members that could take over without keeping writers waiting.
+    pub(super) fn ready_target(&self, to: MemberSet) -> Result<MemberId, RequestDeclinedError> {
+        let target = self.switchover_target(to)?;
+        let Some(backlog) = self.backlog(target) else { return Ok(target) };
+        let ready = to.iter().filter(|id| self.backlog(*id).is_none()).collect();
+        self.switchover_target(ready).map_err(|_| RequestDeclinedError::Backlog(target, backlog))
     }
 
     /// A standby's replay lag by the primary's clock, if it is too large for a switchover.

@@ -93,8 +93,7 @@ const fn row(
 
 const MEMBERSHIP_CHANGED: &str = "the membership changed: the primary is asked to apply it";
 const PRIMARY_LOST: &str = "the primary is down: the epoch rises first, so that its lease cannot be renewed";
-const REQUESTED: &str =
-    "an operator requested another primary: the epoch rises, and the old one hands over if it is alive";
+const REQUESTED: &str = "a switchover is requested: the epoch rises, and the old one hands over if it is alive";
 const MEMBERS_UNREACHABLE: &str = "the store was restored: waiting for every member to report which epochs it saw";
 const RESTORED: &str = "every member has reported: the epoch rises above all that any of them saw";
 

@@ -1,5 +1,6 @@
 //! Database failover: every transition, every candidate rejection, and the conditions for a lease.
 
+mod evictions;
 mod notes;
 mod old_copies;
 mod operator;
@@ -11,9 +12,9 @@ use tidegate_domain::{
     MilliRps, Millis, Mono, PrimarySample, PromotionDecision, SyncMode, WalPosition, Wall,
 };
 use tidegate_failover::core::{
-    AgentStatus, BreakGlass, FailoverAction, FailoverFacts, FailoverLimits, FailoverQuery, FailoverStage, FailoverStep,
-    FailoverTrigger, LeaseClaim, LeaseDeniedError, LeaseTimes, MemberFacts, OperatorRequest, PostgresState,
-    ProxyConfirmations, ReplicaStatus, RequestDeclinedError, StageTimer, TRANSITIONS, renew, step,
+    AgentStatus, BreakGlass, Evictions, FailoverAction, FailoverFacts, FailoverLimits, FailoverQuery, FailoverStage,
+    FailoverStep, FailoverTrigger, LeaseClaim, LeaseDeniedError, LeaseTimes, MemberFacts, OperatorRequest,
+    PostgresState, ProxyConfirmations, ReplicaStatus, RequestDeclinedError, StageTimer, TRANSITIONS, renew, step,
 };
 
 const A: MemberId = MemberId(0);
@@ -46,6 +47,7 @@ struct Case {
     paused: bool,
     draining_at: Option<Mono>,
     last_primary: Option<MemberId>,
+    evictions: Evictions,
     since: Mono,
     now: Mono,
 }
@@ -94,7 +96,7 @@ impl Case {
             phase,
             primary: Some(A),
             tried: MemberSet::NONE,
-            membership: DatabaseMembership { members: all, acknowledged: all, leaving: MemberSet::NONE },
+            membership: DatabaseMembership { members: all, acknowledged: all, ..DatabaseMembership::default() },
             sample: Some(PrimarySample { position, system_id: 7, taken_at: Wall(51_000) }),
             sync: SyncMode::default(),
             fenced_by: FencedBy::Lease,
@@ -116,6 +118,7 @@ impl Case {
             paused: false,
             draining_at: None,
             last_primary: None,
+            evictions: Evictions::default(),
             since: BEGUN,
             now: LATER,
         }
@@ -158,6 +161,7 @@ impl Case {
             paused: self.paused,
             draining_at: self.draining_at,
             last_primary: self.last_primary,
+            evictions: self.evictions,
         };
         let timer = StageTimer::begin(&self.record, self.store, self.since);
         run(FailoverQuery::new(&self.record, timer, &facts, &LeaseTimes::DEFAULT, &FailoverLimits::DEFAULT, self.now))
@@ -283,6 +287,7 @@ fn timer_from_another_epoch_stage_or_store_is_ignored() {
         paused: false,
         draining_at: None,
         last_primary: None,
+        evictions: Evictions::default(),
     };
     let old = DatabaseRecord { stamp: stamp(4), ..case.record.clone() };
     let steady = DatabaseRecord { phase: FailoverPhase::Steady, ..case.record.clone() };

@@ -16,6 +16,8 @@ pub struct Sample {
     pub is_evacuated: bool,
     /// The load that is measured in the location although every proxy has a plan without it.
     pub remaining_load: Option<String>,
+    /// The first item that keeps the drill's evacuation from being done.
+    pub unfinished: Option<String>,
     /// By client group, in thousandths of a request per second.
     pub edge_rates: BTreeMap<String, u64>,
     pub has_returned: bool,
@@ -37,7 +39,8 @@ pub struct PlanPrice {
 }
 
 impl Sample {
-    /// Samples the drill `id` of the location `scope`. The caller adds the [`price`], which takes longer.
+    /// Samples the drill `id` of the location `scope`. The caller adds the evacuation, and the [`price`], which takes
+    /// longer.
     pub fn without_price(model: &Model, id: u64, scope: Scope, now: Now) -> Self {
         let drill = model.drill().filter(|drill| drill.id == id);
         let evacuated = drill.filter(|drill| model.is_evacuated(drill, now.mono));
@@ -47,6 +50,7 @@ impl Sample {
             is_running: drill.is_some(),
             is_evacuated: evacuated.is_some(),
             remaining_load: evacuated.and_then(|drill| model.remaining_load(drill, now.mono)),
+            unfinished: None,
             edge_rates: model.edge_rates.means(RATE_SECONDS),
             has_returned: model.has_returned(scope),
             cannot_return: others.any(|drain| drain.drill || drain.scope.contains(&model.fleet, scope)),

@@ -65,6 +65,7 @@ pub struct Tracker {
     cost: PicoDollars,
     /// That of the last sample before the end.
     remaining_load: Option<String>,
+    unfinished: Option<String>,
     requests_until_empty: u64,
     /// The requests that this server has counted since the location was empty, and those of them that were served.
     sent_elsewhere: u64,
@@ -177,6 +178,10 @@ impl Tracker {
                 why.push_str(", but there was too little traffic to tell whether the other locations serve");
                 DrillOutcome::Incomplete
             }
+            EndCause::TimeUp if self.unfinished.is_some() => {
+                why = format!("{why}, but {}", self.unfinished.take().unwrap_or_default());
+                DrillOutcome::Incomplete
+            }
             EndCause::TimeUp => DrillOutcome::Completed,
             EndCause::Errors => DrillOutcome::Errors,
             EndCause::Outage => DrillOutcome::Outage,
@@ -202,6 +207,7 @@ impl Tracker {
         self.measured_until = sample.wall;
         if sample.is_running {
             self.remaining_load.clone_from(&sample.remaining_load);
+            self.unfinished.clone_from(&sample.unfinished);
             for (group, rate) in &sample.edge_rates {
                 self.report.edges.entry(group.clone()).or_default().during_milli_rps = *rate;
             }
@@ -365,6 +371,23 @@ mod tests {
         let end = tracker.report.end.unwrap();
         assert_eq!(end.outcome, DrillOutcome::Incomplete);
         assert!(end.why.ends_with("answered no request"), "{}", end.why);
+    }
+
+    #[test]
+    fn drill_whose_evacuation_is_not_done_is_incomplete() {
+        let mut tracker = tracker(Vec::new());
+        let silent = "cell:us is unknown: it does not answer";
+        for seconds in [10, 20] {
+            tracker.observe(Sample {
+                is_evacuated: true,
+                unfinished: Some(silent.to_owned()),
+                ..sample(seconds, 2, 1)
+            });
+        }
+        time_up(&mut tracker);
+        let end = tracker.report.end.unwrap();
+        assert_eq!(end.outcome, DrillOutcome::Incomplete);
+        assert!(end.why.ends_with(silent), "{}", end.why);
     }
 
     fn returned(seconds: u64) -> Sample {

@@ -58,6 +58,7 @@ impl Counts {
             detours_for_connections,
             detours_for_reads,
             detours_for_writes,
+            changing_listeners: None,
         }
     }
 

@@ -18,7 +18,7 @@ pub(super) const LIMITS: [&str; 4] = [
      member or bucket is the one that the configuration declares; that of a node comes from its label.",
     "It does not cover what applications do with data, traffic that bypasses the proxies, or copies that others make. \
      Without access logs, it shows where proxies were meant to send requests, and not each request. \
-     A proxy that has been cut off from the servers for over an hour keeps its old routes unnoticed.",
+     A proxy that had been cut off from the servers for over an hour before a change keeps its old routes unnoticed.",
     "A valid signature proves that the holder of the key signed exactly this file, including the journal's head. The \
      head's hash depends on every earlier entry, so a later change to those entries can be detected.",
     "A signature does not prove that the entries are true, that the signer left the report as Tidegate made it, or \
@@ -26,13 +26,14 @@ pub(super) const LIMITS: [&str; 4] = [
 ];
 
 /// The columns of the overview, after the class and its permitted countries.
-const OVERVIEW_USES: [&[ResidencyUse]; 6] = [
+const OVERVIEW_USES: [&[ResidencyUse]; 7] = [
     &[ResidencyUse::Edges],
     &[ResidencyUse::Requests, ResidencyUse::LoggedRequests],
     &[ResidencyUse::Fallback],
     &[ResidencyUse::Pods],
     &[ResidencyUse::Databases],
     &[ResidencyUse::Backups],
+    &[ResidencyUse::Volumes],
 ];
 
 /// One line of the report's heading.
@@ -131,6 +132,9 @@ pub(super) fn fields(report: &ResidencyReport) -> Vec<Field> {
 
 pub(super) fn sections(report: &ResidencyReport) -> Vec<Section> {
     let mut sections = vec![overview(report), violations(report), widenings(report), break_glass(report), gaps(report)];
+    if !report.attestations.is_empty() {
+        sections.push(attestations(report));
+    }
     if !report.configuration_warnings.is_empty() {
         sections.push(Section {
             title: "Warnings about the configuration",
@@ -164,7 +168,7 @@ fn overview(report: &ResidencyReport) -> Section {
                and decrypt its requests. They may use a fallback country by themselves when the planned regions fail. \
                (!) marks a violation. - means that no use was recorded, which is also so for whatever Tidegate does not \
                manage.",
-        columns: &["Class", "Permitted", "Edges", "Requests", "Fallback", "Pods", "Databases", "Backups"],
+        columns: &["Class", "Permitted", "Edges", "Requests", "Fallback", "Pods", "Databases", "Backups", "Volumes"],
         rows: report.classes.iter().map(row).collect(),
     }
 }
@@ -255,6 +259,18 @@ fn break_glass(report: &ResidencyReport) -> Section {
         title: "Break-glass",
         note: "Requests to override a safety rule. None of them can override residency.",
         columns: &["Time", "Entry", "Who", "Why", "Request"],
+        rows: rows.collect(),
+    }
+}
+
+fn attestations(report: &ResidencyReport) -> Section {
+    let rows = report.attestations.iter().map(|made| {
+        vec![time(made.at_ms), made.sequence.to_string(), made.by.clone(), reason(&made.reason), made.statement.clone()]
+    });
+    Section {
+        title: "Attestations",
+        note: "Statements by admins that Tidegate could not check, up to the end of the period. The verdict relies on them.",
+        columns: &["Time", "Entry", "Who", "Why", "Statement"],
         rows: rows.collect(),
     }
 }
@@ -361,6 +377,7 @@ fn use_label(kind: ResidencyUse) -> &'static str {
         ResidencyUse::Pods => "pods",
         ResidencyUse::Databases => "databases",
         ResidencyUse::Backups => "backups",
+        ResidencyUse::Volumes => "volumes",
     }
 }
 

@@ -172,6 +172,21 @@ fn only_break_glass_commands_are_listed() {
 }
 
 #[test]
+fn attestation_is_listed_in_every_report_that_relies_on_it() {
+    let mut fixture = Fixture::new();
+    fixture.run(10);
+    let statements = vec!["member:payroll/pg-a is gone".to_owned()];
+    let record = AuditRecord::EvacuationAttested { evacuation: "residency".to_owned(), statements };
+    fixture.journal.event("bob", "the disk is wiped", EventKind::Audit(record));
+    fixture.run(20);
+    assert!(fixture.report(minutes(0, 5)).attestations.is_empty());
+    let report = fixture.report(minutes(20, 30));
+    let [made] = report.attestations.as_slice() else { panic!("{report:?}") };
+    assert_eq!([&made.by, &made.reason, &made.statement], ["bob", "the disk is wiped", "member:payroll/pg-a is gone"]);
+    assert!(render::text(&report).contains("the disk is wiped"));
+}
+
+#[test]
 fn attested_fence_of_a_volume_is_listed() {
     let mut fixture = Fixture::new();
     let command = "a failover of the volumes of shop/db to b, attesting that the holder is fenced: deleted".to_owned();

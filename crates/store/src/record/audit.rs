@@ -70,6 +70,13 @@ pub enum AuditRecord {
     RunGranted(Box<RunGrant>),
     /// The event's subject attested that a run has stopped in `cluster`, so that it may start elsewhere.
     RunAttested { placement: String, run: String, cluster: String, reason: String },
+    /// The event's subject attested items of an evacuation, or confirmed that Tidegate may move them.
+    EvacuationAttested {
+        /// `residency`, or the ID of a drain.
+        evacuation: String,
+        /// What was stated about each item.
+        statements: Vec<String>,
+    },
     /// The event's subject began to download a backup of the store.
     BackupTaken {
         /// The server that sent it.
@@ -124,6 +131,7 @@ pub enum UseKind {
     Pods,
     Database,
     Backup,
+    Volume,
     /// Recorded only where the plan does not show their country, because a proxy has outdated routes.
     Requests,
 }
@@ -136,6 +144,7 @@ impl UseKind {
             Self::Pods => "pods",
             Self::Database => "databases",
             Self::Backup => "backups",
+            Self::Volume => "volumes",
             Self::Requests => "requests",
         }
     }

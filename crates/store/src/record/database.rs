@@ -53,7 +53,7 @@ impl Wire<w::Database> for DatabaseRecord {
             peak_rate,
             notes: _,
         } = self;
-        let DatabaseMembership { members, acknowledged, leaving } = membership;
+        let DatabaseMembership { members, acknowledged, leaving, barred } = membership;
         let SyncMode { quorum, standbys } = sync;
         w::Database {
             stamp: Some(stamp.to_wire()),
@@ -71,6 +71,7 @@ impl Wire<w::Database> for DatabaseRecord {
             switchover_target: switchover_target.to_wire(),
             last_promotion: last_promotion.to_wire(),
             peak_rate: *peak_rate,
+            barred: barred.bits(),
         }
     }
     fn from_wire(_: Field, msg: w::Database) -> Result<Self, RecordError> {
@@ -90,6 +91,7 @@ impl Wire<w::Database> for DatabaseRecord {
             switchover_target,
             last_promotion,
             peak_rate,
+            barred,
         } = msg;
         Ok(Self {
             stamp: required("DatabaseRecord.stamp", stamp)?,
@@ -100,6 +102,7 @@ impl Wire<w::Database> for DatabaseRecord {
                 members: MemberSet::from_bits(members),
                 acknowledged: MemberSet::from_bits(acknowledged),
                 leaving: MemberSet::from_bits(leaving),
+                barred: MemberSet::from_bits(barred),
             },
             sample: parse("DatabaseRecord.sample", sample)?,
             sync: SyncMode {

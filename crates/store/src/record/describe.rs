@@ -132,6 +132,9 @@ fn audit(who: &str, record: &AuditRecord) -> String {
         AuditRecord::RunAttested { placement, run, cluster, reason } => {
             format!("{who} attested that run {run} of {placement} has stopped in cluster {cluster}: {reason}")
         }
+        AuditRecord::EvacuationAttested { evacuation, statements } => {
+            format!("{who} attested for the evacuation {evacuation} that {}", statements.join("; "))
+        }
         AuditRecord::BackupTaken { server, at_ms } => {
             format!("{who} requested a backup of the store from {server} at {}", format_utc(Wall(*at_ms)))
         }

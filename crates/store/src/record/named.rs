@@ -38,6 +38,7 @@ pub struct NamedDrain {
     pub grace: Millis,
     pub break_glass: bool,
     pub drill: bool,
+    pub moves_databases: bool,
     pub reason: String,
     pub by: Principal,
     pub at: Wall,
@@ -125,7 +126,19 @@ impl NamedIntents {
             None => Some(None),
             Some(ix) => fleet.services.get(ix.at()).map(|s| Some(s.name.clone())),
         };
-        let drain = |Drain { id, scope, service, until, grace, break_glass, drill, reason, by, at }: &Drain| {
+        let drain = |Drain {
+                         id,
+                         scope,
+                         service,
+                         until,
+                         grace,
+                         break_glass,
+                         drill,
+                         moves_databases,
+                         reason,
+                         by,
+                         at,
+                     }: &Drain| {
             Some(NamedDrain {
                 id: *id,
                 location: location(scope)?,
@@ -134,6 +147,7 @@ impl NamedIntents {
                 grace: *grace,
                 break_glass: *break_glass,
                 drill: *drill,
+                moves_databases: *moves_databases,
                 reason: reason.clone(),
                 by: by.clone(),
                 at: *at,
@@ -165,7 +179,9 @@ impl NamedIntents {
         };
         let mut orphaned = Vec::new();
         let mut resolved = Vec::new();
-        for NamedDrain { id, location, service, until, grace, break_glass, drill, reason, by, at } in drains {
+        for NamedDrain { id, location, service, until, grace, break_glass, drill, moves_databases, reason, by, at } in
+            drains
+        {
             match (scope(location), service_index(service)) {
                 (Some(scope), Some(service)) => resolved.push(Drain {
                     id: *id,
@@ -175,6 +191,7 @@ impl NamedIntents {
                     grace: *grace,
                     break_glass: *break_glass,
                     drill: *drill,
+                    moves_databases: *moves_databases,
                     reason: reason.clone(),
                     by: by.clone(),
                     at: *at,
@@ -206,7 +223,7 @@ impl NamedIntents {
 }
 
 mirror! {
-    NamedDrain => w::NamedDrain { id, location, service, until, grace as grace_ms, break_glass, drill, reason, by, at }
+    NamedDrain => w::NamedDrain { id, location, service, until, grace as grace_ms, break_glass, drill, moves_databases, reason, by, at }
     NamedRestore => w::NamedRestore { location, service, at }
     NamedApiOverride => w::NamedApiOverride { provider, impaired, reason, by, until }
 }

@@ -25,7 +25,7 @@ mirror! {
     MovedPrimary => w::MovedPrimary { service, at }
     CellView => w::CellView { quotas as quotas_mrps, places_workers }
     ApiOverride => w::ApiOverride { provider, impaired, reason, by, until }
-    Drain => w::Drain { id, service, until, grace as grace_ms, break_glass, drill, reason, by, at; scope }
+    Drain => w::Drain { id, service, until, grace as grace_ms, break_glass, drill, moves_databases, reason, by, at; scope }
     Restore => w::Restore { service, at; scope }
 }
 

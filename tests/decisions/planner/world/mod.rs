@@ -279,6 +279,7 @@ impl World {
             grace: Millis(0),
             break_glass: false,
             drill: false,
+            moves_databases: false,
             reason,
             by,
             at: self.wall(),

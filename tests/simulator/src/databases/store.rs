@@ -47,7 +47,11 @@ impl Store {
             phase: FailoverPhase::Steady,
             primary: Some(first),
             tried: MemberSet::NONE,
-            membership: DatabaseMembership { members, acknowledged: MemberSet::only(first), leaving: MemberSet::NONE },
+            membership: DatabaseMembership {
+                members,
+                acknowledged: MemberSet::only(first),
+                ..DatabaseMembership::default()
+            },
             sample: None,
             sync: SyncMode { quorum: shape.writes_wait_for, standbys: MemberSet::NONE },
             fenced_by: FencedBy::Lease,

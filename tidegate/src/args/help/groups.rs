@@ -235,7 +235,7 @@ pub(super) const GROUPS: &[Group] = &[
                 ],
             },
         ],
-        others: &["rollouts", "drains", "drill", "automation", "ramp", "notice", "provider"],
+        others: &["rollouts", "drains", "evacuation", "drill", "automation", "ramp", "notice", "provider"],
     },
     Group { heading: "Databases", everyday: &[], others: &["replicas", "switchover", "promote", "patroni"] },
     Group {

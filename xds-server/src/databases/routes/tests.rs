@@ -41,7 +41,7 @@ pub(crate) fn record(phase: FailoverPhase) -> DatabaseRecord {
         phase,
         primary: Some(A),
         tried: MemberSet::NONE,
-        membership: DatabaseMembership { members, acknowledged: members, leaving: MemberSet::NONE },
+        membership: DatabaseMembership { members, acknowledged: members, ..DatabaseMembership::default() },
         sample: None,
         sync: SyncMode { quorum: 1, standbys: members.difference(MemberSet::only(A)) },
         fenced_by: FencedBy::Lease,

@@ -116,6 +116,8 @@ const READS: &[&str] = &[
     "/v1/regions",
     "/v1/runbooks/{name}",
     "/v1/runs",
+    "/v1/evacuations",
+    "/v1/evacuations/{id}",
     "/v1/servers",
     "/v1/services",
     "/v1/services/{name}/history",
@@ -202,6 +204,7 @@ fn data() -> Vec<Case> {
         write(migrate, Who::FleetOperators, json!({"action": "abort"})),
         write(migrate, Who::FleetAdmins, lossy),
         write(migrate, Who::Viewers, json!({"action": "abort", "dry_run": true})),
+        write("/v1/evacuations/{id}/actions", Who::FleetAdmins, json!({"action": "attest", "items": ["a"]})),
         write("/v1/runs/{batch}/{job}/attest", Who::FleetAdmins, json!({"stopped_in": "a"})),
     ]
 }

@@ -120,6 +120,7 @@ impl World {
                     grace,
                     break_glass,
                     drill,
+                    moves_databases: false,
                     reason,
                     by,
                     at,

@@ -126,7 +126,7 @@ impl Agent {
             last_primary_stamp: seen,
             lease: None,
             handing_over: false,
-            membership: DatabaseMembership { members: me, acknowledged: me, leaving: MemberSet::NONE },
+            membership: DatabaseMembership { members: me, acknowledged: me, ..DatabaseMembership::default() },
             required: me,
             unsynced: false,
             claimed: Mono(0),
@@ -267,7 +267,7 @@ impl Agent {
     /// Builds a claim. Its acknowledged members are this one, those acknowledged before, and those that have caught up
     /// since. Members marked as leaving are dropped once that is safe (rule 22).
     fn claim(&self, stamp: EpochStamp, status: &PrimaryStatus) -> LeaseClaim {
-        let DatabaseMembership { members, acknowledged, leaving } = self.membership;
+        let DatabaseMembership { members, acknowledged, leaving, barred: _ } = self.membership;
         let sync_standbys = self.waits_for();
         // Leaving members may go once PostgreSQL has stopped waiting for them, and the remaining ones have everything
         // written until then.
@@ -477,7 +477,7 @@ impl Agent {
         self.departed = MemberSet::NONE;
         self.required = MemberSet::only(self.settings.me);
         self.membership =
-            DatabaseMembership { members: self.required, acknowledged: self.required, leaving: MemberSet::NONE };
+            DatabaseMembership { members: self.required, acknowledged: self.required, ..DatabaseMembership::default() };
     }
 
     fn shut_down(&mut self, effects: &mut Vec<AgentEffect>) {

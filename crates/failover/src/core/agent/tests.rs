@@ -20,7 +20,7 @@ fn set(members: &[MemberId]) -> MemberSet {
 }
 fn all() -> DatabaseMembership {
     let all = set(&[ME, B, C]);
-    DatabaseMembership { members: all, acknowledged: all, leaving: MemberSet::NONE }
+    DatabaseMembership { members: all, acknowledged: all, ..DatabaseMembership::default() }
 }
 fn summary(epoch: u64) -> RecordSummary {
     RecordSummary {

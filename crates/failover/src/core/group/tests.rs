@@ -34,7 +34,7 @@ impl Case {
             phase: FailoverPhase::Steady,
             primary: Some(A),
             tried: MemberSet::NONE,
-            membership: DatabaseMembership { members: all, acknowledged: all, leaving: MemberSet::NONE },
+            membership: DatabaseMembership { members: all, acknowledged: all, ..DatabaseMembership::default() },
             sample: None,
             sync: SyncMode::default(),
             fenced_by: FencedBy::Lease,

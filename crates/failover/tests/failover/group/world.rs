@@ -102,7 +102,11 @@ impl World {
             phase: FailoverPhase::Fencing,
             primary: Some(id(0)),
             tried: MemberSet::NONE,
-            membership: DatabaseMembership { members, acknowledged: MemberSet::only(id(0)), leaving: MemberSet::NONE },
+            membership: DatabaseMembership {
+                members,
+                acknowledged: MemberSet::only(id(0)),
+                ..DatabaseMembership::default()
+            },
             sample: None,
             sync: SyncMode::default(),
             fenced_by: FencedBy::Lease,

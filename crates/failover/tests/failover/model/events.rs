@@ -468,6 +468,7 @@ impl Bounds {
             paused: false,
             draining_at: None,
             last_primary: None,
+            evictions: tidegate_failover::core::Evictions::default(),
         };
         let query = FailoverQuery::new(
             &world.record,
@@ -510,6 +511,7 @@ impl Bounds {
             paused: false,
             draining_at: None,
             last_primary: None,
+            evictions: tidegate_failover::core::Evictions::default(),
         };
         let times = self.times();
         let timer = coordinator.timer.unwrap_or_else(|| StageTimer::begin(record, world.store, coordinator.now()));

@@ -179,7 +179,7 @@ impl World {
         let members = if bounds.membership_changes > 0 { all.difference(MemberSet::only(MemberId(2))) } else { all };
         let stamp = EpochStamp { incarnation: Incarnation(1), epoch: Epoch(1) };
         let standbys = members.difference(MemberSet::only(MemberId(0)));
-        let membership = DatabaseMembership { members, acknowledged: members, leaving: MemberSet::NONE };
+        let membership = DatabaseMembership { members, acknowledged: members, ..DatabaseMembership::default() };
         let record = DatabaseRecord {
             stamp,
             phase: FailoverPhase::Steady,

@@ -40,6 +40,7 @@ fn drain_of_a_group_follows_it_to_another_index() {
         grace: Millis(0),
         break_glass: false,
         drill: false,
+        moves_databases: false,
         reason: "test".into(),
         by: Principal("ann".into()),
         at: Wall(5),

@@ -411,6 +411,7 @@ fn intents_survive_a_fleet_change() {
         grace: Millis(0),
         break_glass: id == 1,
         drill: id == 2,
+        moves_databases: false,
         reason: "test".into(),
         by: Principal("ann".into()),
         at: Wall(5),

@@ -74,6 +74,7 @@ impl Draw {
                 members: self.members(),
                 acknowledged: self.members(),
                 leaving: self.members(),
+                barred: tidegate_domain::MemberSet::NONE,
             },
             sample: self.some(|d| PrimarySample {
                 position: WalPosition { timeline: d.u32(), lsn: Lsn(d.u64()) },
