@@ -64,7 +64,7 @@ async fn narrowing_evicts_the_primary(group: &TestGroup) -> Result<()> {
     let check = group.db.tidegate(&["config", "check", &fleet, "--databases", &folder]).await;
     ensure!(check.as_ref().is_err_and(|error| error.to_string().contains("my-b is in NL, where")), "{check:?}");
     let preview = group.db.tidegate(&["config", "reload", "--dry-run", "--accept-gap", "--reason", "test"]).await;
-    ensure!(format!("{preview:?}").contains("such a member is taken out of the group"), "{preview:?}");
+    ensure!(format!("{preview:?}").contains("must leave: member:payroll/my-b"), "{preview:?}");
     group.db.tidegate(&apply).await?;
     group.writes_resume(1, began).await?;
     group.db.wait_for("my-b has left", |line| line.members[1].runs == "offline").await?;

@@ -1,11 +1,13 @@
 //! Tests the views on records that the real rules produce.
 
 use super::*;
-use crate::runs::BatchState;
+use crate::audit::job_holders;
+use crate::evacuations::Sighting;
 use crate::runs::changes::{dependent_cron_jobs, suspension_warnings};
+use crate::runs::{BatchState, Snapshot};
 use tidegate_api::WhatIf;
 use tidegate_api::runs::RunState;
-use tidegate_domain::{Batch, ClassIx, ClusterIx, DeploymentName, Millis, Mono, Name, Principal, Scope, Wall};
+use tidegate_domain::{Batch, ClassIx, ClusterIx, DeploymentName, Mono, Name};
 use tidegate_readiness::data::Outcome;
 use tidegate_runs::{ClusterFacts, Concurrency, CronJob, Job, Rates, Report, step};
 
@@ -76,23 +78,14 @@ impl Case {
         Snapshot::from([("payroll-run".to_owned(), state)])
     }
 
-    fn drain(&self, cluster: usize) -> Drain {
-        Drain {
-            id: 1,
-            scope: Scope::Region(self.fleet.kubernetes.clusters[cluster].region),
-            service: None,
-            until: None,
-            grace: Millis(0),
-            break_glass: false,
-            drill: false,
-            reason: String::new(),
-            by: Principal("olga".to_owned()),
-            at: Wall(0),
-        }
+    fn sighting(&self, cluster: usize, snapshot: &Snapshot) -> Sighting {
+        let holders = job_holders(&self.fleet, &self.fleet.kubernetes.batches[0], snapshot.get("payroll-run"));
+        let id = format!("runs:payroll-run@{}", self.fleet.kubernetes.clusters[cluster].name);
+        holders.into_iter().find(|holder| holder.identity.id == id).unwrap().sighting
     }
 
     fn drain_must_wait(&self, cluster: usize) -> bool {
-        !drain_waits(&self.fleet, &self.snapshot(), &self.drain(cluster)).is_empty()
+        self.sighting(cluster, &self.snapshot()) != Sighting::Empty
     }
 
     fn lose(&self, cluster: usize) -> WhatIf {
@@ -133,11 +126,11 @@ fn drain_waits_from_the_grant_until_the_job_ends() {
     assert!(!case.drain_must_wait(OTHER), "an unstarted copy holds nothing");
     case.report(JobState::Succeeded);
     assert!(!case.drain_must_wait(CHEAP));
-    assert_eq!(drain_waits(&case.fleet, &Snapshot::new(), &case.drain(CHEAP)).len(), 1, "the record is unread");
+    assert!(matches!(case.sighting(CHEAP, &Snapshot::new()), Sighting::Silent(_)), "the record is unread");
 }
 
 #[test]
-fn drain_waits_for_a_silent_cluster_until_its_run_has_moved() {
+fn drain_waits_for_a_silent_cluster_even_after_its_run_has_moved() {
     let mut case = Case::running(true);
     case.facts.clusters[CHEAP].report = None;
     case.advance();
@@ -146,7 +139,7 @@ fn drain_waits_for_a_silent_cluster_until_its_run_has_moved() {
     case.facts.clusters[CHEAP].down = true;
     case.facts.now_ms += 10_000;
     case.advance();
-    assert!(!case.drain_must_wait(CHEAP));
+    assert!(case.drain_must_wait(CHEAP), "its first copy may still run");
     assert!(live_jobs(&case.record, &case.facts).iter().any(|job| job.evidence == JobEvidence::Abandoned));
 }
 

@@ -1,9 +1,10 @@
 //! Tests drain phases against given load reports and times.
 
+use super::progress::{DrainPhase, DrainProgress, emptying};
 use super::*;
 use crate::observe::fixtures::{class_load, fleet, region_load, reported};
 use crate::protocol::input::RegionLoad;
-use tidegate_domain::{ClassSplit, EndpointIx, Weight};
+use tidegate_domain::{Bps, ClassSplit, EndpointIx, Weight};
 
 const S: u64 = 1_000_000_000;
 
@@ -44,10 +45,23 @@ fn one_edge(issued: u64, open: u64) -> (Loads, BTreeSet<String>) {
     (loads, BTreeSet::from(["e1".to_owned()]))
 }
 
+#[derive(Debug, PartialEq)]
+struct Emptying {
+    done: bool,
+    open: u64,
+    waits: Vec<String>,
+}
+
+impl From<DrainProgress> for Emptying {
+    fn from(progress: DrainProgress) -> Self {
+        Self { done: progress.phase == DrainPhase::Done, open: progress.open.unwrap(), waits: progress.waits }
+    }
+}
+
 fn evaluate(loads: &Loads, connected: &BTreeSet<String>, now: u64, longest: Option<Millis>) -> Emptying {
     let since = Mono(2 * S);
     let observed = loads.observed_load(connected, Some(since), Mono(now * S), &aws);
-    emptying(&observed, &[], since, Mono(now * S), Millis(20_000), longest)
+    emptying(&observed, &[], since, Mono(now * S), Millis(20_000), longest).into()
 }
 
 #[test]
@@ -70,6 +84,15 @@ fn a_reported_stream_is_waited_for_until_it_ends() {
     assert!(!evaluate(&loads, &connected, 4, None).done, "a new request came");
     record_report(&mut loads, 1, Vec::new(), Mono(5 * S));
     assert_eq!(evaluate(&loads, &connected, 5, None), Emptying { done: true, open: 0, waits: vec![] });
+}
+
+#[test]
+fn grace_period_does_not_cover_new_requests() {
+    let (mut loads, connected) = one_edge(4, 1);
+    record_report(&mut loads, 1, report("aws/a", 1, 0), Mono(60 * S));
+    assert!(!evaluate(&loads, &connected, 60, None).done);
+    record_report(&mut loads, 1, report("aws/a", 0, 1), Mono(61 * S));
+    assert!(evaluate(&loads, &connected, 61, None).done, "the stream stays");
 }
 
 #[test]
@@ -171,12 +194,12 @@ fn drain_names_and_waits_for_unreachable_server() {
     record_report(&mut loads, 1, Vec::new(), Mono(3 * S));
     let progress = |unreachable: &[String], now: u64| {
         let observed = loads.observed_load(&connected, Some(Mono(2 * S)), Mono(now * S), &aws);
-        emptying(&observed, unreachable, Mono(2 * S), Mono(now * S), Millis(5_000), None)
+        Emptying::from(emptying(&observed, unreachable, Mono(2 * S), Mono(now * S), Millis(5_000), None))
     };
     assert!(progress(&[], 3).done);
     let waits = progress(&["server-2".to_owned()], 3);
     assert!(!waits.done && waits.waits[0].ends_with("open streams: server-2"), "{waits:?}");
-    assert!(progress(&["server-2".to_owned()], 7).done, "the grace period has passed");
+    assert!(!progress(&["server-2".to_owned()], 7).done, "time shows nothing about its edges");
 }
 
 /// An edge that keeps its own counts still reports an unlisted region, and its report ends the wait immediately.
@@ -186,7 +209,7 @@ fn report_for_unlisted_region_ends_the_wait() {
     list(&mut loads, &["gcp/b"]);
     record_report(&mut loads, 1, report("aws/a", 0, 3), Mono(3 * S));
     let waits = evaluate(&loads, &connected, 3, None);
-    assert_eq!((waits.done, waits.open, waits.waits.len()), (false, 3, 1), "{waits:?}");
+    assert_eq!((waits.done, waits.open, waits.waits.len()), (false, 3, 2), "{waits:?}");
     record_report(&mut loads, 1, report("aws/a", 0, 0), Mono(4 * S));
     assert_eq!(evaluate(&loads, &connected, 4, None), Emptying { done: true, open: 0, waits: vec![] });
     record_report(&mut loads, 1, Vec::new(), Mono(5 * S));

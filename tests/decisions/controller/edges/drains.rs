@@ -78,13 +78,13 @@ fn idle_group_is_not_done_before_one_ttl() {
 }
 
 #[test]
-fn group_that_stops_reporting_is_done_only_after_the_grace_period() {
+fn grace_period_covers_neither_a_silent_group_nor_new_requests() {
     let mut w = drained("group:edge-de");
-    w.run(GRACE.0 - 1_000);
+    w.run(GRACE.0 + 1_000);
     assert_eq!(progress(&w).phase, DrainPhase::Emptying);
-    w.run(1_000);
-    assert_eq!(progress(&w).phase, DrainPhase::Done);
-    assert!(progress(&w).waits.last().unwrap().contains("grace period has passed"));
+    assert!(progress(&w).waits[0].contains("sends no load reports"), "{:?}", progress(&w));
+    report(&mut w, 2, &[("edge-de", 50)]);
+    assert_eq!(progress(&w).phase, DrainPhase::Emptying);
 }
 
 #[test]
@@ -140,5 +140,27 @@ fn idle_group_is_not_done_before_its_provider_has_noticed() {
         acknowledge(&mut w);
         report(&mut w, seconds, &[("edge-de", 0)]);
         assert_eq!(progress(&w).phase, phase);
+    }
+}
+
+#[test]
+fn group_that_a_provider_still_gives_out_is_not_done() {
+    let at_a_provider = [("kind: DnsZone\nname: gslb.test", "kind: DnsZone\nname: other.test"), ("25 %", "50 %")];
+    let mut w = World::settled(shop(&at_a_provider));
+    w.command(drain_with_grace("group:edge-de")).unwrap();
+    w.until(100_000, "the group has no share", |w| share(w, "edge-de") == 0);
+    acknowledge(&mut w);
+    report(&mut w, 100, &[("edge-de", 0)]);
+    assert_eq!(progress(&w).phase, DrainPhase::Emptying, "no `providerDelay` is no promise of speed");
+
+    for (seconds, given_out, phase) in [(40, "127.0.1.10", DrainPhase::Emptying), (10, "127.0.2.10", DrainPhase::Done)]
+    {
+        for _ in 0..seconds {
+            let name = NameReport { given_out: vec![given_out.to_owned()], ..NameReport::default() };
+            let vantage = w.fleet().vantages[0].name.to_string();
+            w.feed(vec![Input::Entries(EntryReport { vantage, names: [(NAME.to_owned(), name)].into() })]);
+            report(&mut w, 1, &[("edge-de", 0)]);
+        }
+        assert_eq!(progress(&w).phase, phase, "{:?}", progress(&w));
     }
 }
