@@ -51,13 +51,17 @@ const REPLICA: &str = "select pg_last_wal_receive_lsn()::text, pg_last_wal_repla
 const RECOVERY: &str = "select exists (select from pg_stat_wal_receiver where status = 'streaming'), \
     exists (select from pg_stat_activity where backend_type = 'startup' \
         and wait_event in ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream')), \
-    exists (select from pg_stat_activity where backend_type = 'startup' and wait_event = 'RestoreCommand')";
+    exists (select from pg_stat_activity where backend_type = 'startup' and wait_event = 'RestoreCommand'), \
+    exists (select from pg_stat_wal_receiver where written_lsn < pg_last_wal_replay_lsn())";
 
 /// A standby's recovery state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Recovery {
     /// Receiving WAL from a primary.
     Streaming,
+    /// Receiving only WAL from before its own position. After a start that is brief, but a standby that has passed the
+    /// primary's fork does it for ever.
+    Refetching,
     /// Replaying WAL that it already has.
     Replaying,
     /// Waiting for `restore_command`, which may or may not find more WAL.
@@ -374,7 +378,9 @@ impl SqlConnection {
     pub(crate) async fn recovery(&self) -> Result<Recovery, SqlError> {
         let row = self.query(RECOVERY).await?.ok_or("the query returned no row")?;
         let is_true = |column: usize| row.get(column) == Some("t");
-        Ok(if is_true(0) {
+        Ok(if is_true(0) && is_true(3) {
+            Recovery::Refetching
+        } else if is_true(0) {
             Recovery::Streaming
         } else if is_true(1) {
             Recovery::Starved

@@ -101,7 +101,7 @@ impl DataDir {
         let action = match recovery {
             Recovery::Streaming if has_slot || self.was_primary() => return Some(RejoinAction::Streaming),
             Recovery::Streaming | Recovery::Replaying => RejoinAction::Wait,
-            Recovery::Starved | Recovery::Restoring => {
+            Recovery::Starved | Recovery::Restoring | Recovery::Refetching => {
                 let replica = conn.replica().await.ok()??;
                 let position = WalPosition { timeline: replica.timeline, lsn: replica.replayed? };
                 let history = self.query_primary(upstream, &[HISTORY]).await.ok()?;
@@ -109,8 +109,8 @@ impl DataDir {
             }
         };
         match action {
-            // The archive may have what the primary has removed.
-            RejoinAction::Copy if recovery == Recovery::Restoring => None,
+            // The archive or the open stream may have what the primary has removed.
+            RejoinAction::Copy if recovery != Recovery::Starved => None,
             RejoinAction::Wait => {
                 let is_starved = has_slot && matches!(recovery, Recovery::Starved | Recovery::Restoring);
                 self.check_slot(upstream, has_slot, is_starved).await
