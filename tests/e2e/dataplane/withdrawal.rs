@@ -9,7 +9,7 @@ use http_body_util::BodyExt;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::net::SocketAddr;
 use tidegate_e2e::testbed::{LISTEN_IP, TIMEOUT};
-use tidegate_e2e::until_value;
+use tidegate_e2e::{until, until_value};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -124,7 +124,8 @@ async fn drained_group_fails_its_health_url_and_recycles_connections_but_keeps_s
         ensure!(send(proxy, &get("/", "host: store.test")).await?.status == 404, "{name} forwards on the health port");
     }
 
-    proxies.testbed.tidegate(&["drain", "group:edge-de", "--reason", "a test"])?;
+    let drain = || async { proxies.testbed.tidegate(&["drain", "group:edge-de", "--reason", "a test"]) };
+    until("the probers have seen the spare edge", TIMEOUT, drain).await?;
     for (name, proxy) in proxies.at("front") {
         connections_are_recycled(proxy).await.context(name)?;
     }
