@@ -36,3 +36,7 @@ export function locations(regions: Api["RegionLine"][]): string[] {
 
 /** Whether a drain's location is this region or its provider. */
 export const drainCovers = (drain: Api["DrainState"], region: string) => `${region}/`.startsWith(`${drain.place}/`);
+
+/** A location is called drained only once the server reports that its drains are done. */
+export const drainLabel = (drains: Api["DrainState"][]) =>
+  drains.every((drain) => drain.phase === "done") ? "drained" : "draining";

@@ -78,7 +78,7 @@ const LABELS: Record<string, string> = {
   carries: "serving",
   stepping: "lowering weights",
   acking: "waiting for proxies",
-  emptying: "waiting for open requests",
+  emptying: "waiting for the rest to leave",
   nacked: "rejected",
   "no-route": "no route",
   acked: "acknowledged",

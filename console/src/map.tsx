@@ -113,7 +113,7 @@ const describeEdge = ({ group, state }: Edge) => `Edge ${group}: ${state.text}`;
 
 /** A row has room for one value. Colour alone must not carry a failure or a drain, so those are named. */
 function regionValue({ state, share_bps }: Region): string {
-  const isNamed = state.text === "failing" || (!share_bps && (state.text === "down" || state.text === "drained"));
+  const isNamed = state.text === "failing" || (!share_bps && ["down", "draining", "drained"].includes(state.text));
   return isNamed ? state.text : percent(share_bps);
 }
 
@@ -264,7 +264,7 @@ export function MapLegend({ hasEdges, signals }: { hasEdges: boolean; signals: S
       </span>
       {signals.drains.length > 0 && (
         <span class="info">
-          <i class="dot" /> Drained
+          <i class="dot" /> Draining or drained
         </span>
       )}
       {hasEdges && (

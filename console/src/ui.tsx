@@ -21,7 +21,7 @@ const TONES: [Tone, string[]][] = [
   ["warn", ["stale", "disconnected", "no-route"]],
   ["bad", ["critical", "major"]],
   ["warn", ["warning"]],
-  ["info", ["primary", "drained", "drain", "decision", "config"]],
+  ["info", ["primary", "draining", "drained", "drain", "decision", "config"]],
 ];
 export const toneOf = (state: string): Tone => TONES.find(([, states]) => states.includes(state))?.[0] ?? "plain";
 

@@ -9,7 +9,7 @@
 // - `enter` and `leave`: steps before and after the inspection;
 // - `viewports`: its sizes, if it does not exist at both.
 import { server, token } from "./browser.js";
-import { CELLS, DNS, DNS_NAME, RUNS, VOLUMES } from "./tour-mocks.js";
+import { CELLS, DNS, DNS_NAME, EVACUATIONS, RUNS, VOLUMES } from "./tour-mocks.js";
 import { PHONE } from "./tour.js";
 
 const button = (page, name) => page.getByRole("button", { name, exact: true });
@@ -101,6 +101,7 @@ const BAD_RELEASE = {
     PHONE_MENU,
     { name: "volumes", address: "#/volumes", mocks: VOLUMES, shows: "failing-over" },
     { name: "runs", address: "#/runs", mocks: RUNS, shows: "monthly-29979360" },
+    { name: "residency", address: "#/residency", mocks: EVACUATIONS, shows: "Attested by anna" },
     { name: "cells", address: "#/cells", mocks: CELLS, shows: "All cells" },
     { name: "dns", address: "#/edges", mocks: DNS, shows: DNS_NAME.name },
     { name: "dns-name", address: `#/edges?name=${DNS_NAME.name}`, mocks: DNS, shows: "Why it answers so" },

@@ -4,6 +4,12 @@ import { spawnSync } from "node:child_process";
 import { activate, api, card, connection, inject, post, run, server, token, viewLink } from "./browser.js";
 import { mapShowsEdgesAndTheNamesThatLeadToThem } from "./edges.js";
 import {
+  adminAttestsAndConfirmsOnlyTheItemsThatAllowIt,
+  drainIsNotShownAsDrainedWhileAnItemMoves,
+  refusalStaysVisibleWhileItsFlagsAreSet,
+  residencyListsItsItemsWithoutActionsForAnOperator,
+} from "./evacuations.js";
+import {
   failingRequestsLeadEveryView,
   figuresThatOutlastEveryProxyAreNoAllClear,
   oneCauseIsListedOnceAndAsText,
@@ -82,6 +88,7 @@ async function everyViewShowsACommandThatTheCliAccepts(page) {
     audit: "only looking",
     incidents: "Open and past incidents",
     runbooks: "Each page covers one alert or symptom",
+    residency: "Everything in a forbidden country",
     drains: "Nothing is drained",
   };
   for (const [name, text] of Object.entries(views)) {
@@ -125,7 +132,10 @@ async function drainHasABannerAndIsNotGreen(page) {
     .locator(".banners")
     .getByText(/Drain(ed|ing): one\/a/)
     .waitFor();
-  await page.locator(".map-label.info", { hasText: "Germany" }).getByText("drained").waitFor();
+  await page
+    .locator(".map-label.info", { hasText: "Germany" })
+    .getByText(/drain(ed|ing)/)
+    .waitFor();
   assert.equal(await regionRow(page, "one/a").locator(".good").count(), 0);
 }
 
@@ -284,6 +294,10 @@ await run(
   everyViewShowsACommandThatTheCliAccepts,
   volumesAreShownOnlyIfThereAreAny,
   volumesShowTheirStateWithTheBlockedFirst,
+  residencyListsItsItemsWithoutActionsForAnOperator,
+  adminAttestsAndConfirmsOnlyTheItemsThatAllowIt,
+  drainIsNotShownAsDrainedWhileAnItemMoves,
+  refusalStaysVisibleWhileItsFlagsAreSet,
   readinessShowsEveryPrerequisiteOfALoss,
   oneCauseIsListedOnceAndAsText,
   failingRequestsLeadEveryView,

@@ -1,6 +1,9 @@
 // Responses for the views that no staged incident fills, by their path below /v1/.
 import { dns } from "./edges.js";
+import { residency } from "./evacuations.js";
 import { volumes } from "./volumes.js";
+
+export const EVACUATIONS = { evacuations: { evacuations: [residency] } };
 
 export const VOLUMES = { volumes: { volumes, pinned: [] } };
 

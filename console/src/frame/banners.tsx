@@ -1,8 +1,8 @@
 // The notices above every view: a lost server, an outage, and whatever holds Tidegate back.
 import { problemAddress, runbookAddress } from "../addresses";
 import type { Api } from "../api";
-import { useFleet } from "../fleet";
-import { dateTime, duration, listed, time } from "../format";
+import { drainLabel, useFleet } from "../fleet";
+import { capital, dateTime, duration, listed, time } from "../format";
 import type { Live } from "../live";
 import { route } from "../session";
 import { useStore } from "../store";
@@ -71,7 +71,7 @@ const describeDrain = ({ place, service }: Api["DrainState"]) => (service ? `${s
 function ActiveDrains({ drains }: { drains: Api["DrainState"][] }) {
   const [first] = drains;
   if (!first) return null;
-  const verb = drains.every((drain) => drain.phase === "done") ? "Drained" : "Draining";
+  const verb = capital(drainLabel(drains));
   const places = [...new Set(drains.map(describeDrain))];
   return (
     <Notice tone="info" title={`${verb}: ${listed(places)}.`}>

@@ -9,6 +9,7 @@ export const ICONS = {
   drop: "M10 2q6 7 6 10a6 6 0 0 1-12 0q0-3 6-10M7 12h6",
   entry: "M12 3h5v14h-5M2 10h10M9 7l3 3l-3 3",
   eye: "M2 10q8-11 16 0q-8 11-16 0M8 10a2 2 0 1 0 4 0a2 2 0 1 0-4 0",
+  flag: "M5 18V3h11l-3 4l3 4H5",
   fork: "M10 18v-7L4 4M10 11l6-7M4 8V4h4M16 8V4h-4",
   globe: "M2 10a8 8 0 1 0 16 0a8 8 0 1 0-16 0h16M10 2q-7 8 0 16q7-8 0-16",
   grid: "M3 3h5v5H3zM12 3h5v5h-5zM3 12h5v5H3zM12 12h5v5h-5z",

@@ -8,6 +8,7 @@ import { Databases } from "../views/databases";
 import { Drains } from "../views/drains";
 import { EdgesView } from "../views/edges";
 import { Endpoints } from "../views/endpoints";
+import { Residency } from "../views/evacuations";
 import { Incidents } from "../views/incidents";
 import { Kubernetes } from "../views/kubernetes";
 import { Observed } from "../views/observed";
@@ -66,6 +67,7 @@ export const GROUPS: Group[] = [
     views: [
       { path: "observed", title: "Observed", component: Observed, icon: ICONS.magnifier },
       { path: "drains", title: "Drains", component: Drains, icon: ICONS.drop },
+      { path: "residency", title: "Residency", component: Residency, icon: ICONS.flag },
       { path: "rollouts", title: "Rollouts", component: Rollouts, icon: ICONS.steps },
       { path: "readiness", title: "Readiness", component: Readiness, icon: ICONS.shield },
       { path: "what-if", title: "What-if", component: WhatIf, icon: ICONS.fork },

@@ -10,6 +10,7 @@ import { route } from "../session";
 import { Split } from "../shares";
 import { Store, useStore } from "../store";
 import { Command, ErrorNotice, List, Notice, Select, Table, Text, type Column } from "../ui";
+import { ITEM_COLUMNS } from "./evacuations";
 
 interface Target {
   action: "drain" | "restore";
@@ -18,7 +19,9 @@ interface Target {
   /** The operator whose drain is restored. */
   owner?: string;
 }
-type Fields = Record<"place" | "service" | "hours" | "reason", string>;
+type TextField = "place" | "service" | "hours" | "reason";
+type Flag = "keepDatabases" | "breakGlass";
+type Fields = Record<TextField, string> & Partial<Record<Flag, true>>;
 interface Outcome {
   dryRun: boolean;
   answer?: Api["DrainAnswer"];
@@ -90,14 +93,24 @@ export function DrainButton(target: Target) {
 }
 
 function Inputs({ action, fields, onChange }: { action: string; fields: Fields; onChange: (fields: Fields) => void }) {
-  const { regions } = useFleet();
-  const bind = (key: keyof Fields) => ({
+  const { regions, me } = useFleet();
+  const bind = (key: TextField) => ({
     name: key,
     value: fields[key],
     autocomplete: "off",
     readOnly: action === "restore" && key !== "reason",
     onInput: (event: { currentTarget: HTMLInputElement }) => onChange({ ...fields, [key]: event.currentTarget.value }),
   });
+  const checkbox = (flag: Flag, text: string) => (
+    <label class="inline full">
+      <input
+        type="checkbox"
+        checked={Boolean(fields[flag])}
+        onChange={(event) => onChange({ ...fields, [flag]: event.currentTarget.checked || undefined })}
+      />
+      {text}
+    </label>
+  );
   return (
     <div class="fields">
       <label>
@@ -126,6 +139,8 @@ function Inputs({ action, fields, onChange }: { action: string; fields: Fields; 
       <label class="full">
         Reason <input {...bind("reason")} required placeholder="Recorded in the audit log" />
       </label>
+      {action === "drain" && checkbox("keepDatabases", "Keep databases: do not switch their primaries over")}
+      {action === "drain" && can(me, "admin") && checkbox("breakGlass", "Break glass: move the traffic at once")}
     </div>
   );
 }
@@ -148,6 +163,7 @@ function Result({ action, outcome: { answer, error, dryRun } }: { action: string
       ))}
       <List items={answer?.steps.map((step) => <Text text={step} />) ?? []} size={4} />
       {dryRun && <List items={answer?.names?.map(describeChange) ?? []} size={4} />}
+      {dryRun && answer?.items?.length ? <Table rows={answer.items} columns={ITEM_COLUMNS} size={10} /> : null}
       {dryRun && answer?.splits.length ? <Table rows={answer.splits} columns={COLUMNS} size={4} /> : null}
     </>
   );
@@ -198,6 +214,17 @@ function Buttons({ action, stage, busy, missing, confirm, close }: ButtonsProps)
   );
 }
 
+function cliCommand(action: string, fields: Fields, owner?: string): string {
+  return command([action, fields.place.trim() || "LOCATION"], {
+    service: fields.service.trim(),
+    owner,
+    for: fields.hours && `${fields.hours}h`,
+    "keep-databases": fields.keepDatabases,
+    "break-glass": fields.breakGlass,
+    reason: fields.reason || "REASON",
+  });
+}
+
 function DrainForm({ target, close }: { target: Target; close: () => void }) {
   const { action } = target;
   const { me } = useFleet();
@@ -206,18 +233,28 @@ function DrainForm({ target, close }: { target: Target; close: () => void }) {
   const [busy, setBusy] = useState(false);
   const result = useRef<HTMLDivElement>(null);
   useLayoutEffect(() => result.current?.focus(), [last]);
-  const outcome = last && (last.fields === fields || !last.dryRun) ? last : undefined;
+  // A refusal outlasts an edit, because it may name several things to change.
+  const outcome = last && (last.fields === fields || !last.dryRun || last.error) ? last : undefined;
   const stage = stageOf(outcome);
   const done = stage === "done";
   const place = fields.place.trim();
   const service = fields.service.trim() || undefined;
-  const { reason } = fields;
+  const { reason, keepDatabases, breakGlass } = fields;
   const owner = target.owner === me.subject ? undefined : target.owner;
   const send = async (dryRun: boolean) => {
     if (busy || done) return;
     setBusy(true);
     const for_ms = Number(fields.hours) * 3_600_000 || undefined;
-    const body = { place, service, reason, owner, for_ms, dry_run: dryRun };
+    const body = {
+      place,
+      service,
+      reason,
+      owner,
+      for_ms,
+      keep_databases: keepDatabases,
+      break_glass: breakGlass,
+      dry_run: dryRun,
+    };
     try {
       setLast({ fields, dryRun, answer: await request<Api["DrainAnswer"]>(`${action}s`, body) });
     } catch (error) {
@@ -230,14 +267,13 @@ function DrainForm({ target, close }: { target: Target; close: () => void }) {
     event.preventDefault();
     void send(true);
   };
-  const flags = { service, owner, for: fields.hours && `${fields.hours}h`, reason: reason || "REASON" };
   return (
     <form onSubmit={submit} aria-busy={busy}>
       <h2 id="dialog-title">
         {capital(action)} {place}
       </h2>
       {!done && <Inputs action={action} fields={fields} onChange={setFields} />}
-      <Command text={command([action, place || "LOCATION"], flags)} />
+      <Command text={cliCommand(action, fields, owner)} />
       {outcome && (
         <div class="result" ref={result} tabIndex={-1}>
           <Result action={action} outcome={outcome} />

@@ -3,6 +3,7 @@ import { useFleet } from "../fleet";
 import { command, dateTime, rate } from "../format";
 import { Badge, Card, Empty, Page, Prose, Table, type Column } from "../ui";
 import { DrainButton } from "./drain-dialog";
+import { Evacuations } from "./evacuations";
 
 const COLUMNS: Column<Api["DrainState"]>[] = [
   [
@@ -56,6 +57,7 @@ export function Drains() {
           </Empty>
         )}
       </Card>
+      {drains.length > 0 && <Evacuations ids={drains.map((drain) => String(drain.id))} />}
     </Page>
   );
 }

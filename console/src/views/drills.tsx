@@ -1,11 +1,13 @@
 // The drills that have run, each with its measurements beside the prediction.
 import type { Api } from "../api";
 import { Fact, Facts, Messages } from "../facts";
+import { useFleet } from "../fleet";
 import { capital, command, dateTime, duration, money, number, upperBound } from "../format";
 import { useLive } from "../live";
 import { LinkTo } from "../related";
 import { withQuery } from "../session";
 import { Badge, Card, Empty, Loaded, Page, Table, Text, type Column, type Tone } from "../ui";
+import { Evacuations } from "./evacuations";
 
 type Drill = Api["DrillReport"];
 
@@ -127,6 +129,8 @@ const EDGE_COLUMNS: Column<[string, Api["DrillRates"]]>[] = [
 ];
 
 function Report({ drill }: { drill: Drill }) {
+  // The server keeps an evacuation only while its drain is active.
+  const hasEvacuation = useFleet().status.drains.some((drain) => drain.id === drill.id);
   const limits = [...drill.not_drilled.map((text) => `Not drilled: ${text}`), ...drill.notes.map(capital)];
   const tools = <a href={withQuery("#/readiness", { loss: drill.location })}>If {drill.location} is lost</a>;
   return (
@@ -148,6 +152,7 @@ function Report({ drill }: { drill: Drill }) {
           ))}
         </Facts>
       </Card>
+      {hasEvacuation && <Evacuations ids={[String(drill.id)]} />}
       {drill.edges && (
         <Card title="Requests per second">
           <Table rows={Object.entries(drill.edges)} columns={EDGE_COLUMNS} />

@@ -1,7 +1,7 @@
 // The first view: whether users are hurt, what is wrong, and where the traffic goes.
 import { problemAddress } from "../addresses";
 import type { Api } from "../api";
-import { useFleet } from "../fleet";
+import { drainLabel, useFleet } from "../fleet";
 import { command, dateTime, number, time } from "../format";
 import { Badge, Card, List, Page, Prose, Text, Tile } from "../ui";
 import { ImpactCharts } from "./impact-charts";
@@ -114,8 +114,8 @@ function Activity() {
       <Entry state="freeze" title={`Until ${dateTime(until_ms)}`} detail={reason} />
     )),
     ...overrides.map((text) => <Message state="override" text={text} />),
-    ...status.drains.map(({ place, by, reason }) => (
-      <Entry state="drain" title={place} detail={`By ${by}: ${reason}`} />
+    ...status.drains.map((drain) => (
+      <Entry state={drainLabel([drain])} title={drain.place} detail={`By ${drain.by}: ${drain.reason}`} />
     )),
     status.insecure_plaintext && <Entry state="insecure" title="The server uses plain text beyond loopback" />,
     ...status.waits.map((text) => <Message state="waiting" text={text} />),

@@ -27,7 +27,7 @@ function Health({ region, requests }: { region: RegionLine; requests: Api["Impac
   return (
     <>
       <Badge state={text === "empty" ? "no endpoints" : text} tone={tone} />{" "}
-      {hasDrain && text !== "drained" && <Badge state="has a drain" tone="info" />}
+      {hasDrain && text !== "drained" && text !== "draining" && <Badge state="has a drain" tone="info" />}
     </>
   );
 }

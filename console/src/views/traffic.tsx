@@ -2,11 +2,11 @@
 import { useState } from "preact/hooks";
 import { serviceOf } from "../addresses";
 import type { Api } from "../api";
-import { drainCovers, useFleet } from "../fleet";
+import { drainCovers, drainLabel, useFleet } from "../fleet";
 import { country, listed, rate } from "../format";
 import { useLive, useSlow, type Live } from "../live";
 import { MapLegend, RegionMap } from "../map";
-import { isDrained, regionState, type Signals } from "../region-state";
+import { drainsOf, regionState, type Signals } from "../region-state";
 import { route, setQuery, withQuery } from "../session";
 import { Region, Share } from "../shares";
 import { useStore } from "../store";
@@ -83,7 +83,8 @@ function Health({ region, signals }: { region: Api["RegionLine"]; signals: Signa
   const state = regionState(region, signals);
   const drains = signals.drains.filter((drain) => drainCovers(drain, region.name));
   const services = [...new Set(drains.flatMap((drain) => (drain.service ? [drain.service] : [])))];
-  const drained = isDrained(region, drains) ? "drained" : `drained for ${listed(services, 1)}`;
+  const whole = drainsOf(region, drains);
+  const drained = whole.length ? drainLabel(whole) : `${drainLabel(drains)} for ${listed(services, 1)}`;
   return (
     <>
       <Badge state={state.text} tone={state.tone} />{" "}
