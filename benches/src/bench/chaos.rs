@@ -28,12 +28,15 @@
 //!
 //! Each `--kind` then gets 30 minutes, with store outages and restarts: `async-pair`, `async-trio`, `slow-link`
 //! (archiving at 25 Mbit/s) and `external`. `loss-understated` counts promotions that lost more than was stated, or
-//! more than `lagMax` without break-glass.
+//! more than `lagMax` without break-glass. The kind [`evacuate`] drains and narrows a whole fleet.
+
+mod evacuate;
 
 use super::{BenchOptions, BenchRunner, host_info, load_average, row};
 use crate::schema::BenchRow;
 use anyhow::Result;
 use clap::ValueEnum;
+use clap::builder::PossibleValue;
 use std::time::{Duration, Instant};
 use tidegate_harness::databases::DatabaseTestbed;
 use tidegate_harness::databases::chaos::kinds::{Kind, Tally};
@@ -56,9 +59,34 @@ pub(super) struct ChaosOptions {
     /// Run `chaos` on this engine only.
     #[arg(long)]
     engine: Option<Engine>,
-    /// Run `chaos` on this kind of asynchronous or external PostgreSQL only.
+    /// Run `chaos` only on this kind of asynchronous or external PostgreSQL, or only on evacuations.
     #[arg(long, conflicts_with = "engine")]
-    kind: Option<Kind>,
+    kind: Option<ChaosKind>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ChaosKind {
+    Database(Kind),
+    Evacuate,
+}
+
+impl ValueEnum for ChaosKind {
+    fn value_variants<'a>() -> &'a [Self] {
+        &[
+            Self::Database(Kind::AsyncPair),
+            Self::Database(Kind::AsyncTrio),
+            Self::Database(Kind::SlowLink),
+            Self::Database(Kind::External),
+            Self::Evacuate,
+        ]
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        match self {
+            Self::Database(kind) => kind.to_possible_value(),
+            Self::Evacuate => Some(PossibleValue::new("evacuate").help("Drains and narrowings of a whole fleet")),
+        }
+    }
 }
 
 impl ChaosOptions {
@@ -74,7 +102,7 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Res
     let ChaosOptions { engine, kind, .. } = options.chaos;
     let plays_all = engine.is_none() && kind.is_none();
     let engines = if plays_all { Engine::value_variants() } else { engine.as_slice() };
-    let kinds = if plays_all { Kind::value_variants() } else { kind.as_slice() };
+    let kinds = if plays_all { ChaosKind::value_variants() } else { kind.as_slice() };
     let failures_dir = options.runs_dir.clone().unwrap_or_else(std::env::temp_dir);
     runner.timeline.always(&format!("cargo xtask bench chaos --seed {first_seed} --duration {}s", duration.as_secs()));
     let mut outcomes = Vec::new();
@@ -98,7 +126,13 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Res
     let mut all = if engines.is_empty() { Vec::new() } else { rows(engines, &outcomes) };
     let mut tallies = Vec::new();
     for kind in kinds {
-        tallies.extend(play_kind(runner, *kind, first_seed, duration).await.into_iter().map(|tally| (*kind, tally)));
+        match *kind {
+            ChaosKind::Database(kind) => {
+                let played = play_kind(runner, kind, first_seed, duration).await;
+                tallies.extend(played.into_iter().map(|tally| (kind, tally)));
+            }
+            ChaosKind::Evacuate => all.extend(evacuate::run(runner, first_seed, duration, &failures_dir).await?),
+        }
     }
     all.extend(kind_rows(&tallies));
     Ok(all)

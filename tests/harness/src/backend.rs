@@ -10,6 +10,7 @@ use crate::kube_client::ServiceRef;
 use crate::raw::{BackendLine, LineWriter, ServedRequest};
 use crate::tls::{Acceptor, Certificates, Stream};
 use bytes::Bytes;
+use futures::StreamExt;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
@@ -131,7 +132,7 @@ impl WorkerPool {
 #[derive(Debug)]
 struct BackendState {
     spec: BackendSpec,
-    lines: LineWriter,
+    lines: Arc<LineWriter>,
     tls: Option<Acceptor>,
     returns_errors: AtomicBool,
     /// Data requests get a 503 while the health path stays healthy.
@@ -179,7 +180,7 @@ impl Backend {
 
 /// Starts serving in this process.
 pub async fn start(spec: BackendSpec) -> anyhow::Result<Backend> {
-    let lines = LineWriter::append(&spec.raw)?;
+    let lines = Arc::new(LineWriter::append(&spec.raw)?);
     let (region, jurisdiction) = (spec.region.clone(), spec.jurisdiction.clone());
     lines.write(&BackendLine::Started { t_ns: now_ns(), region, jurisdiction, pid: std::process::id() });
     let counters = || spec.endpoints.keys().map(|k| (k.clone(), AtomicU64::new(0))).collect::<BTreeMap<_, _>>();
@@ -319,7 +320,7 @@ async fn handle_request(
     }
     if path == "/stream" {
         record(StatusCode::OK, false);
-        return stream(endpoint);
+        return stream(endpoint, Arc::clone(&shared.lines));
     }
     if !work(shared, &proxy).await {
         return finish(StatusCode::SERVICE_UNAVAILABLE, "no worker free\n");
@@ -382,13 +383,15 @@ fn response(status: StatusCode, endpoint: &str, body: Body) -> Response<Body> {
     response
 }
 
-/// Streams one byte per second until the peer disconnects.
-fn stream(endpoint: &str) -> Response<Body> {
+/// Streams and records one byte per second until the peer disconnects.
+fn stream(endpoint: &str, lines: Arc<LineWriter>) -> Response<Body> {
     let ticks = tokio::time::interval(Duration::from_secs(1));
     let bytes = futures::stream::unfold(ticks, |mut ticks| async move {
         ticks.tick().await;
         Some((Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"."))), ticks))
     });
+    let name = endpoint.to_owned();
+    let bytes = bytes.inspect(move |_| lines.write(&BackendLine::Streamed { t_ns: now_ns(), endpoint: name.clone() }));
     response(StatusCode::OK, endpoint, BodyExt::boxed_unsync(StreamBody::new(bytes)))
 }
 

@@ -81,7 +81,11 @@ impl BatchTestbed {
             servers,
             ..DeploymentOptions::default()
         };
-        let tidegate = TestDeployment::prepare(options, config, timeline)?;
+        Self::on(TestDeployment::prepare(options, config, timeline)?, setup).await
+    }
+
+    /// Like [`Self::prepare`], on the network of a deployment that the caller has prepared.
+    pub(crate) async fn on(tidegate: TestDeployment, setup: &Setup) -> Result<Self> {
         let plans = setup.clusters.iter().zip(FIRST_CLUSTER_ADDRESS..);
         let clusters = try_join_all(plans.map(|(plan, last)| start_cluster(&tidegate, setup, plan, last))).await?;
         let alertmanager = FakeAlertmanager::start(tidegate.network.address(network::HOST)).await?;

@@ -76,6 +76,10 @@ pub struct DeploymentOptions {
     pub dns: bool,
     /// More flags for each etcd member.
     pub etcd_flags: &'static [&'static str],
+    /// More sites for the network, such as the hosts of a database.
+    pub more_sites: Vec<Site>,
+    /// The `--drain-time-s` of an Envoy outside the providers.
+    pub envoy_drain_s: u32,
 }
 
 impl Default for DeploymentOptions {
@@ -96,6 +100,8 @@ impl Default for DeploymentOptions {
             tls: false,
             dns: false,
             etcd_flags: &[],
+            more_sites: Vec::new(),
+            envoy_drain_s: 1,
         }
     }
 }
@@ -210,6 +216,7 @@ impl TestDeployment {
         if options.dns {
             sites.extend(crate::dns::hierarchy::sites());
         }
+        sites.extend(options.more_sites.iter().cloned());
         let interconnect = options.interconnect(&sites, &draft, &config.fleet)?;
         let testbed = BaseTestbed::open(&sites, interconnect)?;
         let mut topology = lay_out(&config.fleet, &testbed.network, &layout)?;
@@ -395,7 +402,8 @@ impl TestDeployment {
     fn start_envoy(&mut self, envoy: &Path, proxy: &Proxy, bootstrap: &Path, base_id: u32) -> Result<()> {
         let id = base_id + u32::from(self.slot.number) * 10;
         // Cell scenarios change the permitted countries under load, so they need the documented drain time.
-        let args = envoy::arguments(bootstrap, id, if proxy.provider.is_some() { 5 } else { 1 });
+        let drain_s = if proxy.provider.is_some() { envoy::DOCUMENTED_DRAIN_S } else { self.options.envoy_drain_s };
+        let args = envoy::arguments(bootstrap, id, drain_s);
         self.start(&self.paths.process(&proxy.name, &proxy.site(), envoy.to_owned(), args))
     }
 

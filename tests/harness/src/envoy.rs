@@ -57,6 +57,9 @@ pub(crate) fn version(envoy: &Path) -> Option<String> {
     text.split("version:").nth(1)?.split('/').nth(1).map(str::to_owned)
 }
 
+/// The `--drain-time-s` that the manual asks for.
+pub(crate) const DOCUMENTED_DRAIN_S: u32 = 5;
+
 /// Arguments for an Envoy that shares its host with others.
 pub fn arguments(bootstrap: &Path, base_id: u32, drain_s: u32) -> Vec<String> {
     let tokens = ["-c", &bootstrap.display().to_string(), "--concurrency", "1", "--disable-hot-restart", "--base-id"];

@@ -12,7 +12,7 @@
 //! 2. The parts of a fleet: `backend`, `load`, `topology`, `fleet_builder`, `fleet_dir`, `programs` and `kubernetes`.
 //! 3. Running fleets: `databases`, `deployment` and `large_fleet`.
 //! 4. The steps of `scenarios`, the `runner` that executes them, and the `summary` of their records.
-//! 5. Suites: `cost_scenarios`, `pod_scenarios`, `volumes`, `batch`, `readiness` and `everyday`.
+//! 5. Suites: `cost_scenarios`, `pod_scenarios`, `volumes`, `batch`, `readiness`, `evacuation` and `everyday`.
 //! 6. The `demo`, and its command line in `args`.
 
 pub mod args;
@@ -30,6 +30,7 @@ pub mod disk;
 pub mod dns;
 pub mod envoy;
 pub mod etcd;
+pub mod evacuation;
 pub mod everyday;
 mod expect;
 pub mod fleet_builder;

@@ -18,6 +18,8 @@ pub(crate) enum BackendLine {
     Started { t_ns: u64, region: String, jurisdiction: String, pid: u32 },
     /// A request that was fully read.
     Request(ServedRequest),
+    /// One more byte of a long-lived stream.
+    Streamed { t_ns: u64, endpoint: String },
     /// Cumulative connections and health checks at one endpoint. Written at most once a second, on change. With
     /// `mtls`, the endpoint answers only callers with a verified certificate.
     Accepted {

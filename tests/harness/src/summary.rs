@@ -94,7 +94,7 @@ impl RunRecords {
                         BackendLine::Accepted { endpoint, health, mtls: true, .. } => {
                             run.mtls_health_checks.insert(endpoint, health);
                         }
-                        BackendLine::Accepted { .. } => {}
+                        BackendLine::Accepted { .. } | BackendLine::Streamed { .. } => {}
                     }
                 }
             } else if name.starts_with("proxies") {

@@ -63,6 +63,8 @@ impl Host {
 pub struct DatabaseTestbed {
     testbed: BaseTestbed,
     next_port: AtomicU16,
+    /// Added to the last octet of each host's address.
+    octet_offset: u8,
 }
 
 impl Deref for DatabaseTestbed {
@@ -105,8 +107,19 @@ impl DatabaseTestbed {
         Ok(Self::around(other.share(Self::temporary_paths()?)))
     }
 
+    /// Like [`Self::beside`], for a network that uses the hosts' usual addresses otherwise, and has
+    /// [`Self::shifted_sites`] instead.
+    pub(crate) fn shifted_beside(other: &BaseTestbed, octet_offset: u8) -> Result<Arc<Self>> {
+        let testbed = other.share(Self::temporary_paths()?);
+        Ok(Arc::new(Self { testbed, next_port: AtomicU16::new(PORTS.start), octet_offset }))
+    }
+
     pub(crate) fn sites() -> Vec<Site> {
-        Host::all().map(Host::site).map(|(name, octet)| (name, vec![octet])).collect()
+        Self::shifted_sites(0)
+    }
+
+    pub(crate) fn shifted_sites(octet_offset: u8) -> Vec<Site> {
+        Host::all().map(Host::site).map(|(name, octet)| (name, vec![octet + octet_offset])).collect()
     }
 
     fn open(interconnect: Interconnect) -> Result<Arc<Self>> {
@@ -114,7 +127,7 @@ impl DatabaseTestbed {
     }
 
     fn around(testbed: BaseTestbed) -> Arc<Self> {
-        Arc::new(Self { testbed, next_port: AtomicU16::new(PORTS.start) })
+        Arc::new(Self { testbed, next_port: AtomicU16::new(PORTS.start), octet_offset: 0 })
     }
 
     fn temporary_paths() -> Result<Paths> {
@@ -156,8 +169,8 @@ impl DatabaseTestbed {
         Ok(())
     }
 
-    pub(super) fn ip(&self, host: Host) -> Ipv4Addr {
-        self.network.address(host.site().1)
+    pub(crate) fn ip(&self, host: Host) -> Ipv4Addr {
+        self.network.address(host.site().1 + self.octet_offset)
     }
 
     /// Allocates a port on `host` that is free for both TCP and UDP. No port is returned twice.
